@@ -13,6 +13,7 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
+// Acquire and TryAcquire refuse an invalid name or semaphore limit with ErrInvalid, and send no request.
 func TestBadArguments(t *testing.T) {
 	f := &fakeBackend{onClaim: func(context.Context) error { t.Error("the backend was asked"); return nil }}
 	e := f.engine(t, nil)
@@ -34,6 +35,7 @@ func TestBadArguments(t *testing.T) {
 	}
 }
 
+// The shortest name, the longest name and the smallest limit of a semaphore are valid.
 func TestArgumentsAtTheLimits(t *testing.T) {
 	f := &fakeBackend{}
 	e := f.engine(t, nil)
@@ -42,27 +44,38 @@ func TestArgumentsAtTheLimits(t *testing.T) {
 		f.lock(e, strings.Repeat("x", MaxName)),
 		e.NewSemaphore("s", 1, fakeClaimer{f, "s"}),
 	} {
-		acquire(t, l)
+		acquire(t, l) // It fails the test after an error.
 	}
-	if _, err := e.NewSemaphore("", 0, fakeClaimer{f, ""}).Acquire(t.Context()); !strings.Contains(err.Error(), "name") {
+}
+
+// If both the name and the limit of a semaphore are invalid, the error is about the name.
+func TestAnInvalidNameIsReportedBeforeAnInvalidLimit(t *testing.T) {
+	const name, limit = "", 0
+	f := &fakeBackend{}
+	_, err := f.engine(t, nil).NewSemaphore(name, limit, fakeClaimer{f, name}).Acquire(t.Context())
+	if !strings.Contains(err.Error(), "name") {
 		t.Errorf("%v, want the invalid name to be reported first", err)
 	}
 }
 
+// New refuses each invalid setting with ErrInvalid. Every case spoils one setting of a valid configuration.
 func TestBadConfig(t *testing.T) {
 	good := Config{Backend: "fake", Lease: leaseDuration, Renewer: &fakeBackend{}}
 	for what, change := range map[string]func(*Config){
-		"no backend":         func(c *Config) { c.Backend = "" },
-		"negative lease":     func(c *Config) { c.Lease = -1 },
-		"short lease":        func(c *Config) { c.Lease = MinLease - 1 },
-		"no renewer":         func(c *Config) { c.Renewer = nil },
-		"negative hold":      func(c *Config) { c.MaxHold = -1 },
-		"hold, no lease":     func(c *Config) { c.Lease, c.MaxHold = 0, 1 },
-		"shrinking backstop": func(c *Config) { c.Backstop = Backstop{Min: 2, Max: 1} },
-		"negative backstop":  func(c *Config) { c.Backstop.Min = -1 },
-		"negative timeout":   func(c *Config) { c.ReleaseTimeout = -1 },
-		"negative handoff":   func(c *Config) { c.LocalHandoff.Count = -1 },
-		"unbounded handoff":  func(c *Config) { c.LocalHandoff.Count = 1 },
+		"no backend name":         func(c *Config) { c.Backend = "" },
+		"negative lease":          func(c *Config) { c.Lease = -1 },
+		"lease below the minimum": func(c *Config) { c.Lease = MinLease - 1 },
+		"lease without a renewer": func(c *Config) { c.Renewer = nil },
+		"negative MaxHold":        func(c *Config) { c.MaxHold = -1 },
+		"MaxHold without a lease": func(c *Config) {
+			c.Lease = 0
+			c.MaxHold = 1
+		},
+		"shrinking polling interval":    func(c *Config) { c.Backstop = Backstop{Min: 2, Max: 1} },
+		"negative polling interval":     func(c *Config) { c.Backstop.Min = -1 },
+		"negative release timeout":      func(c *Config) { c.ReleaseTimeout = -1 },
+		"negative count of hand-offs":   func(c *Config) { c.LocalHandoff.Count = -1 },
+		"hand-off without a time limit": func(c *Config) { c.LocalHandoff.Count = 1 },
 	} {
 		c := good
 		change(&c)
@@ -72,6 +85,8 @@ func TestBadConfig(t *testing.T) {
 	}
 }
 
+// With a context that has already ended, Acquire and TryAcquire send no request. They return the context's error
+// and its cause, and do not claim that the lock is held.
 func TestCancelledContextSendsNoRequest(t *testing.T) {
 	f := &fakeBackend{onClaim: func(context.Context) error { t.Error("the backend was asked"); return nil }}
 	l := f.lock(f.engine(t, nil), "a")
@@ -86,27 +101,32 @@ func TestCancelledContextSendsNoRequest(t *testing.T) {
 	}
 }
 
-// The cause of a cancelled context may be the error of another lock or of a file, so the error
-// of the acquire must not match the sentinels in it.
+// The cause of a cancelled context may be the error of another lock or of a file, as under errgroup. The error of
+// the acquire must not match the library's sentinel errors in that cause, or the caller would misjudge this lock.
+// The program's own errors still match.
 func TestErrorHidesSentinelsOfTheContextCause(t *testing.T) {
 	own := errors.New("the program's own")
-	cause := errors.Join(own, &core.Error{Op: "acquire", Name: "other", Err: &core.HeldError{}}, core.ErrLost, core.ErrReleased, core.ErrClosed,
-		core.ErrDeadlock, core.ErrInvalid, core.ErrUnavailable, &core.DoneError{}, fs.ErrPermission, errors.ErrUnsupported, context.DeadlineExceeded)
-	f := &fakeBackend{onClaim: func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }}
+	otherLockHeld := &core.Error{Op: "acquire", Name: "other", Err: &core.HeldError{}} // matches ErrNotAcquired
+	cause := errors.Join(own, otherLockHeld, core.ErrLost, core.ErrReleased, core.ErrClosed, core.ErrDeadlock, core.ErrInvalid,
+		core.ErrUnavailable, &core.DoneError{}, fs.ErrPermission, errors.ErrUnsupported, context.DeadlineExceeded)
+	hidden := []error{core.ErrNotAcquired, core.ErrLost, core.ErrReleased, core.ErrClosed, core.ErrDeadlock, core.ErrInvalid,
+		core.ErrUnavailable, core.ErrDone, fs.ErrPermission, errors.ErrUnsupported, context.DeadlineExceeded}
+	f := &fakeBackend{onClaim: neverReply}
 	l := f.lock(f.engine(t, nil), "a")
-	for _, late := range []time.Duration{0, 10 * time.Millisecond} {
+
+	for _, cancelBeforeTheCall := range []bool{true, false} {
 		ctx, cancel := context.WithCancelCause(t.Context())
-		if late == 0 {
+		if cancelBeforeTheCall {
 			cancel(cause)
 		} else {
-			time.AfterFunc(late, func() { cancel(cause) })
+			time.AfterFunc(10*time.Millisecond, func() { cancel(cause) }) // during the request
 		}
 		_, err := l.Acquire(ctx)
+
 		if !errors.Is(err, context.Canceled) || !errors.Is(err, own) || !strings.Contains(err.Error(), own.Error()) {
 			t.Errorf("%v; want the end of the context, and the program's own cause", err)
 		}
-		for _, sentinel := range []error{core.ErrNotAcquired, core.ErrLost, core.ErrReleased, core.ErrClosed, core.ErrDeadlock, core.ErrInvalid,
-			core.ErrUnavailable, core.ErrDone, fs.ErrPermission, errors.ErrUnsupported, context.DeadlineExceeded} {
+		for _, sentinel := range hidden {
 			if errors.Is(err, sentinel) {
 				t.Errorf("the error matches %q, which came from the context's cause", sentinel)
 			}
@@ -115,11 +135,12 @@ func TestErrorHidesSentinelsOfTheContextCause(t *testing.T) {
 			t.Error("the error names the holder of another lock")
 		}
 		if e, ok := errors.AsType[*core.Error](err); !ok || e.Name != "a" {
-			t.Errorf("the error is about %v", e)
+			t.Errorf(`the first *core.Error is %v, want one about the lock "a"`, e)
 		}
 	}
 }
 
+// The context of Acquire limits only the wait. After it has ended, the hold is still renewed, for many leases.
 func TestTheContextOfAnAcquireDoesNotBoundTheHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{}
@@ -136,10 +157,14 @@ func TestTheContextOfAnAcquireDoesNotBoundTheHold(t *testing.T) {
 	})
 }
 
+// If the dial hangs until the caller's deadline, Acquire reports an unavailable backend and the deadline.
+// It does not report ErrNotAcquired, which would mean that somebody holds the lock.
 func TestABackendThatIsDownIsNotAHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		down := &core.Error{Op: "dial", Err: core.ErrUnavailable}
-		f := &fakeBackend{onClaim: func(ctx context.Context) error { <-ctx.Done(); return down }}
+		f := &fakeBackend{onClaim: func(ctx context.Context) error {
+			<-ctx.Done()
+			return &core.Error{Op: "dial", Err: core.ErrUnavailable}
+		}}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := f.lock(f.engine(t, nil), "a").Acquire(ctx)
@@ -149,224 +174,272 @@ func TestABackendThatIsDownIsNotAHolder(t *testing.T) {
 	})
 }
 
-// A deadline without a reply blames the backend and not a holder. A cancellation without a reply
-// blames neither.
+// The server never replies. If the caller's deadline passes, the error blames the backend (ErrUnavailable) and not
+// a holder (ErrNotAcquired). If the caller cancels, the error blames neither.
 func TestDeadlineWithoutAReplyIsUnavailable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &fakeBackend{onClaim: func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }}
+		f := &fakeBackend{onClaim: neverReply}
 		l := f.lock(f.engine(t, nil), "a")
 		for _, acquire := range []func(context.Context) (core.Handle, error){l.Acquire, l.TryAcquire} {
-			late, cancel := context.WithTimeout(t.Context(), time.Second)
-			_, err := acquire(late)
+			withDeadline, cancel := context.WithTimeout(t.Context(), time.Second)
+			_, err := acquire(withDeadline)
 			cancel()
 			if !errors.Is(err, core.ErrUnavailable) || !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, core.ErrNotAcquired) {
-				t.Errorf("%v, want ErrUnavailable and the context's error, and not ErrNotAcquired", err)
+				t.Errorf("after a deadline: %v, want ErrUnavailable and the context's error, and not ErrNotAcquired", err)
 			}
-			left, cancel := context.WithCancel(t.Context())
+
+			cancelledLater, cancel := context.WithCancel(t.Context())
 			time.AfterFunc(time.Second, cancel)
-			if _, err = acquire(left); !errors.Is(err, context.Canceled) || errors.Is(err, core.ErrUnavailable) || errors.Is(err, core.ErrNotAcquired) {
-				t.Errorf("%v, want only the context's error", err)
+			_, err = acquire(cancelledLater)
+			if !errors.Is(err, context.Canceled) || errors.Is(err, core.ErrUnavailable) || errors.Is(err, core.ErrNotAcquired) {
+				t.Errorf("after a cancellation: %v, want only the context's error", err)
 			}
 		}
 	})
 }
 
-// A wakingClaimer implements Waker.
+// A wakingClaimer is a backend that notifies its waiters when the lock changes, as by publish and subscribe.
 type wakingClaimer struct {
 	fakeClaimer
-	wake    chan struct{}
-	stopped *atomic.Bool
+	wake    chan struct{} // the test sends the notifications here
+	stopped *atomic.Bool  // the waiter has unsubscribed
+}
+
+func newWakingClaimer(f *fakeBackend, name string) wakingClaimer {
+	return wakingClaimer{fakeClaimer: fakeClaimer{f, name}, wake: make(chan struct{}, 1), stopped: new(atomic.Bool)}
 }
 
 func (w wakingClaimer) Wake() (<-chan struct{}, func(), error) {
 	return w.wake, func() { w.stopped.Store(true) }, nil
 }
 
+// While another process holds the lock, a waiter polls with growing pauses. When the backend notifies it of the
+// release, the waiter gets the lock at once, and unsubscribes.
 func TestTheWaitLoop(t *testing.T) {
+	const (
+		heldFor = 10 * time.Second
+
+		// By default the pauses double from 50 ms up to 1 s. Jitter shortens each by up to a half.
+		firstPause   = 50 * time.Millisecond
+		longestPause = time.Second
+		rampUp       = firstPause * (1 + 2 + 4 + 8 + 16) // the five pauses below longestPause
+
+		earlyRequests  = 2 + 5 // one before and one after subscribing, and one after each pause of rampUp
+		fewestRequests = earlyRequests + int((heldFor-rampUp)/longestPause)
+		mostRequests   = earlyRequests + int((heldFor-rampUp/2)/(longestPause/2))
+	)
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{}
-		theirs, ours := f.engine(t, nil), f.engine(t, nil)
-		h := acquire(t, f.lock(theirs, "a"))
-		var tries []time.Duration
+		holder := acquire(t, f.lock(f.engine(t, nil), "a"))
 		start := time.Now()
-		f.onClaim = func(context.Context) error { tries = append(tries, time.Since(start)); return nil }
-		w := wakingClaimer{fakeClaimer{f, "a"}, make(chan struct{}, 1), new(atomic.Bool)}
-		got := make(chan time.Duration)
+		var requests []time.Duration
+		f.onClaim = func(context.Context) error {
+			requests = append(requests, time.Since(start))
+			return nil
+		}
+		notifier := newWakingClaimer(f, "a")
+		waiter := f.engine(t, nil).NewLock("a", notifier)
+		grantedAfter := make(chan time.Duration)
 		go func() {
-			h := acquire(t, ours.NewLock("a", w))
-			got <- time.Since(start)
+			h := acquire(t, waiter)
+			grantedAfter <- time.Since(start)
 			h.Release(t.Context())
 		}()
-		time.Sleep(10 * time.Second)
+
+		// The waiter polls.
+		time.Sleep(heldFor)
 		synctest.Wait()
-		// Two attempts come at once: before and after Wake. Then the delays double from 50 ms to
-		// 1 s, less up to a half.
-		if tries[0] != 0 || tries[1] != 0 || tries[2] > 50*time.Millisecond || len(tries) < 13 || len(tries) > 30 {
-			t.Errorf("attempts were made at %v", tries)
+		if requests[0] != 0 || requests[1] != 0 || requests[2] > firstPause {
+			t.Errorf("requests at %v, want two at once and the third within %v", requests, firstPause)
 		}
-		h.Release(t.Context())
-		w.wake <- struct{}{}
-		if at := <-got; at != 10*time.Second {
-			t.Errorf("the event at 10s woke the waiter at %v", at)
+		if n := len(requests); n < fewestRequests || n > mostRequests {
+			t.Errorf("%d requests, want %d to %d", n, fewestRequests, mostRequests)
 		}
+
+		// The notification ends the wait.
+		holder.Release(t.Context())
+		notifier.wake <- struct{}{}
+		wantSame(t, "the time of the grant", <-grantedAfter, heldFor)
 		synctest.Wait()
-		if !w.stopped.Load() {
-			t.Error("the waiter still listens")
-		}
+		wantSame(t, "the waiter has unsubscribed", notifier.stopped.Load(), true)
 	})
 }
 
+// A waiter that is not notified of a release still gets the lock at its next poll. The fake backend sends no
+// notifications at all.
 func TestMissedEventOnlyDelaysTheWakeUp(t *testing.T) {
+	const longestPause = time.Second // between polls; the default of Config.Backstop.Max
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{}
-		h := acquire(t, f.lock(f.engine(t, nil), "a"))
-		got := make(chan core.Handle)
-		go func() { got <- acquire(t, f.lock(f.engine(t, nil), "a")) }()
-		time.Sleep(time.Minute)
+		holder := acquire(t, f.lock(f.engine(t, nil), "a"))
+		granted := make(chan core.Handle)
+		go func() { granted <- acquire(t, f.lock(f.engine(t, nil), "a")) }()
+		time.Sleep(time.Minute) // The waiter's pauses grow to their limit.
 		synctest.Wait()
-		h.Release(t.Context())
-		start := time.Now()
-		(<-got).Release(t.Context())
-		if since := time.Since(start); since > time.Second {
-			t.Errorf("without events it took %v, want at most the backstop's 1s", since)
+
+		holder.Release(t.Context())
+		released := time.Now()
+		(<-granted).Release(t.Context())
+		if delay := time.Since(released); delay > longestPause {
+			t.Errorf("the waiter got the lock %v after the release, want at most %v", delay, longestPause)
 		}
 	})
 }
 
+// Callers that want a lock which their own process holds queue within the process. They send no request to the
+// server meanwhile, and get the lock in the order of their arrival.
 func TestOnlyTheHeadOfTheLocalQueueAsksTheServer(t *testing.T) {
+	const waiters = 10
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{}
 		e := f.engine(t, nil)
-		h := acquire(t, f.lock(e, "a"))
-		var asked atomic.Int32
-		f.onClaim = func(context.Context) error { asked.Add(1); return nil }
-		order := make(chan int, 10)
-		for i := range 10 {
+		holder := acquire(t, f.lock(e, "a"))
+		var requests atomic.Int32
+		f.onClaim = func(context.Context) error {
+			requests.Add(1)
+			return nil
+		}
+		served := make(chan int, waiters)
+		for i := range waiters {
 			go func() {
 				h := acquire(t, f.lock(e, "a"))
-				order <- i
+				served <- i
 				h.Release(t.Context())
 			}()
-			synctest.Wait()
+			synctest.Wait() // This waiter has queued before the next one starts.
 		}
+
+		// Neither the waiters nor a try ask the server.
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if n := asked.Load(); n != 0 {
-			t.Errorf("the server was asked %d times for a lock that this process holds", n)
-		}
-		if _, err := f.lock(e, "a").TryAcquire(t.Context()); !errors.Is(err, core.ErrNotAcquired) || asked.Load() != 0 {
-			t.Errorf("TryAcquire: %v, after asking the server %d times", err, asked.Load())
-		}
-		h.Release(t.Context())
-		for i := range 10 {
-			if got := <-order; got != i {
-				t.Errorf("waiter %d was served as number %d", got, i)
-			}
+		wantSame(t, "requests of the waiters", requests.Load(), 0)
+		_, err := f.lock(e, "a").TryAcquire(t.Context())
+		wantError(t, "TryAcquire", err, core.ErrNotAcquired)
+		wantSame(t, "requests of TryAcquire", requests.Load(), 0)
+
+		holder.Release(t.Context())
+		for want := range waiters {
+			wantSame(t, "the waiter that is served next", <-served, want)
 		}
 	})
 }
 
+// A backend calls GiveBack to undo a request whose outcome is unknown. The engine retries that release in the
+// background until it succeeds, or until GiveBackTimeout has passed, and then tells the observer.
 func TestBackgroundReleaseIsRetriedUntilItsTimeout(t *testing.T) {
+	const (
+		failures        = 2
+		giveBackTimeout = 10 * time.Second // the default
+	)
 	synctest.Test(t, func(t *testing.T) {
-		f := &fakeBackend{}
-		failed := make(chan core.Event, 1)
-		e := f.engine(t, func(c *Config) {
-			c.Observer = core.ObserverFunc(func(_ context.Context, ev core.Event) { failed <- ev })
+		events := make(chan core.Event, 1)
+		e := new(fakeBackend).engine(t, func(c *Config) {
+			c.Observer = core.ObserverFunc(func(_ context.Context, ev core.Event) { events <- ev })
 		})
+
+		// The server comes back.
 		calls := 0
 		e.GiveBack(func(context.Context) error {
-			if calls++; calls < 3 {
+			calls++
+			if calls <= failures {
 				return errDown
 			}
 			return nil
 		})
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if calls != 3 {
-			t.Errorf("undo was called %d times, want until it succeeded", calls)
-		}
+		wantSame(t, "calls of the release", calls, failures+1)
+
+		// The server stays down.
 		start := time.Now()
 		e.GiveBack(func(context.Context) error { return errDown })
-		ev := <-failed
-		if ev.Type != core.EventGiveBackFailed || !errors.Is(ev.Err, errDown) || time.Since(start) != 10*time.Second {
-			t.Errorf("after %v: %+v", time.Since(start), ev)
-		}
+		ev := <-events
+		wantSame(t, "the event", ev.Type, core.EventGiveBackFailed)
+		wantError(t, "the error of the event", ev.Err, errDown)
+		wantSame(t, "the time until the event", time.Since(start), giveBackTimeout)
 	})
 }
 
 // Close waits for a background release that is already in flight, but only for ReleaseTimeout,
-// even if GiveBackTimeout is longer.
+// even if GiveBackTimeout is longer. The observer then learns that the release has failed.
 func TestCloseEndsBackgroundReleases(t *testing.T) {
+	const (
+		releaseTimeout = time.Second
+		closeAfter     = releaseTimeout * 3 / 2 // The first request has timed out, and the second is in flight.
+	)
 	synctest.Test(t, func(t *testing.T) {
-		f := &fakeBackend{}
-		failed := make(chan core.Event, 1)
-		e := f.engine(t, func(c *Config) {
-			c.GiveBackTimeout, c.ReleaseTimeout = time.Minute, time.Second
-			c.Observer = core.ObserverFunc(func(_ context.Context, ev core.Event) { failed <- ev })
+		events := make(chan core.Event, 1)
+		e := new(fakeBackend).engine(t, func(c *Config) {
+			c.ReleaseTimeout = releaseTimeout
+			c.GiveBackTimeout = time.Minute
+			c.Observer = core.ObserverFunc(func(_ context.Context, ev core.Event) { events <- ev })
 		})
 		e.GiveBack(func(ctx context.Context) error {
 			<-ctx.Done() // The server does not reply.
 			return errDown
 		})
-		time.Sleep(1500 * time.Millisecond) // The second attempt is in flight.
+		time.Sleep(closeAfter)
+
 		start := time.Now()
-		if err := e.Close(); err != nil {
-			t.Error(err)
-		}
-		if took := time.Since(start); took != time.Second {
-			t.Errorf("Close took %v; it may wait for a second", took)
-		}
-		if ev := <-failed; ev.Type != core.EventGiveBackFailed || !errors.Is(ev.Err, errDown) || ev.Duration != 2500*time.Millisecond {
-			t.Errorf("the event is %+v", ev)
-		}
+		wantSame(t, "the error of Close", e.Close(), nil)
+		wantSame(t, "the duration of Close", time.Since(start), releaseTimeout)
+
+		ev := <-events
+		wantSame(t, "the event", ev.Type, core.EventGiveBackFailed)
+		wantError(t, "the error of the event", ev.Err, errDown)
+		wantSame(t, "the duration in the event", ev.Duration, closeAfter+releaseTimeout)
 	})
 }
 
+// Engine.Retry, the wait loop, repeats its attempt while the lock is held, and returns the first error that is not
+// transient. It reports why it waits once, and not again for each attempt with the same result.
 func TestAnErrorEndsTheWaitLoop(t *testing.T) {
+	const attemptsThatFindAHolder = 3
 	synctest.Test(t, func(t *testing.T) {
-		f := &fakeBackend{}
-		acquire(t, f.lock(f.engine(t, nil), "a"))
-		attempts, busyCalls := 0, 0
-		_, err := f.engine(t, nil).Retry(t.Context(), nil, func(error) { busyCalls++ }, func(context.Context) (Claim, error) {
-			if attempts++; attempts < 4 {
+		attempts := 0
+		attempt := func(context.Context) (Claim, error) {
+			attempts++
+			if attempts <= attemptsThatFindAHolder {
 				return nil, core.ErrNotAcquired
 			}
 			return nil, errDown
-		})
-		if !errors.Is(err, errDown) || attempts != 4 || busyCalls != 1 {
-			t.Errorf("%v after %d attempts and %d calls of busy; want the error after 4 attempts and one call", err, attempts, busyCalls)
 		}
+		reports := 0
+		reportReason := func(error) { reports++ }
+		var noNotifications Waker
+
+		_, err := new(fakeBackend).engine(t, nil).Retry(t.Context(), noNotifications, reportReason, attempt)
+		wantError(t, "Retry", err, errDown)
+		wantSame(t, "attempts", attempts, attemptsThatFindAHolder+1)
+		wantSame(t, "reports of the reason", reports, 1)
 	})
 }
 
+// A waiter that is notified of a change, and still finds the lock held, polls quickly again: its pauses start
+// anew from the shortest.
 func TestEventResetsThePollingInterval(t *testing.T) {
+	const (
+		firstPause = 50 * time.Millisecond            // the default of Config.Backstop.Min
+		watched    = firstPause + 10*time.Millisecond // far less than a pause that has grown to its limit of 1 s
+	)
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{}
-		var attempts []time.Time
-		w := wakingClaimer{fakeClaimer{f, "a"}, make(chan struct{}, 1), new(atomic.Bool)}
-		ctx, cancel := context.WithCancel(t.Context())
-		done := make(chan struct{})
-		go func() {
-			defer close(done)
-			_, _ = f.engine(t, nil).Retry(ctx, w, nil, func(context.Context) (Claim, error) {
-				attempts = append(attempts, time.Now())
-				return nil, core.ErrNotAcquired
-			})
-		}()
-		time.Sleep(20 * time.Second) // The delays have grown to a second.
-		event := time.Now()
-		w.wake <- struct{}{}
-		time.Sleep(60 * time.Millisecond)
-		cancel()
-		<-done
-		after := 0
-		for _, at := range attempts {
-			if !at.Before(event) {
-				after++
-			}
+		notifier := newWakingClaimer(f, "a")
+		var attempts atomic.Int32
+		alwaysHeld := func(context.Context) (Claim, error) {
+			attempts.Add(1)
+			return nil, core.ErrNotAcquired
 		}
-		if after < 2 {
-			t.Errorf("%d attempts in the 60ms after an event, want one at once and one after 50ms at the most", after)
+		e := f.engine(t, nil)
+		ignoreReason := func(error) {}
+		go e.Retry(t.Context(), notifier, ignoreReason, alwaysHeld) // The wait loop; it ends with the test.
+		time.Sleep(20 * time.Second)                                // The pauses grow to their limit.
+
+		attempts.Store(0)
+		notifier.wake <- struct{}{}
+		time.Sleep(watched)
+		if n := attempts.Load(); n < 2 {
+			t.Errorf("%d attempts in the %v after a notification, want one at once and another within %v", n, watched, firstPause)
 		}
 	})
 }

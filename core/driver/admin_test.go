@@ -2,17 +2,18 @@ package driver
 
 import (
 	"context"
-	"errors"
 	"testing"
 
 	"github.com/distlock/distlock-go/core"
 )
 
-// A hold without a token never matches a holder that was passed to BreakHolds.
+// BreakHolds may end only the holds that its caller has named, and Shown reports whether a hold is one of them.
+// A hold without a fencing token has no ID, so it never matches, not even a named holder without a token.
 func TestShown(t *testing.T) {
-	shown := []core.Holder{{ID: TokenID(0)}, {ID: TokenID(7)}}
-	for token, want := range map[uint64]bool{0: false, 7: true, 8: false} {
-		if got := Shown(shown, TokenID(token)); got != want {
+	const noToken, namedToken, otherToken = 0, 7, 8
+	named := []core.Holder{{ID: TokenID(noToken)}, {ID: TokenID(namedToken)}}
+	for token, want := range map[uint64]bool{noToken: false, namedToken: true, otherToken: false} {
+		if got := Shown(named, TokenID(token)); got != want {
 			t.Errorf("token %d: %t, want %t", token, got, want)
 		}
 	}
@@ -26,19 +27,19 @@ type fakeProvider struct {
 
 func (p fakeProvider) NewLock(name string) core.Lock { return p.lock(p.Engine, name) }
 
+// CheckLocking tests a provider by taking and releasing a lock that only checks use. A concurrent check that holds
+// this lock is no failure, but an outage is.
 func TestCheckLocking(t *testing.T) {
+	const checkLock = "distlock check" // the name that CheckLocking uses
 	f := &fakeBackend{}
 	p := fakeProvider{f, f.engine(t, nil)}
-	if err := CheckLocking(t.Context(), p); err != nil || f.held("distlock check") {
-		t.Fatalf("CheckLocking returned %v; its lock is still held: %v", err, f.held("distlock check"))
-	}
-	h := acquire(t, p.NewLock("distlock check"))
-	if err := CheckLocking(t.Context(), p); err != nil {
-		t.Errorf("during another check: %v", err)
-	}
-	h.Release(t.Context())
-	f.onClaim = func(context.Context) error { return errUnreachable }
-	if err := CheckLocking(t.Context(), p); !errors.Is(err, errDown) {
-		t.Errorf("during an outage: %v", err)
-	}
+	wantSame(t, "the error on a working backend", CheckLocking(t.Context(), p), nil)
+	wantSame(t, "the lock is held after the check", f.held(checkLock), false)
+
+	otherCheck := acquire(t, p.NewLock(checkLock))
+	wantSame(t, "the error during another check", CheckLocking(t.Context(), p), nil)
+	otherCheck.Release(t.Context())
+
+	f.onClaim = func(context.Context) error { return errUnreachable } // which wraps errDown
+	wantError(t, "the check during an outage", CheckLocking(t.Context(), p), errDown)
 }

@@ -9,40 +9,49 @@ import (
 	"time"
 )
 
+// The step of a Backoff doubles from Min until it reaches Max, and starts again after Reset. Jitter makes each
+// delay between half of the step and all of it.
 func TestBackoffDoublesUpToMax(t *testing.T) {
-	b := Backoff{Min: 10 * time.Millisecond, Max: 100 * time.Millisecond}
-	for round := range 2 {
-		for i, ms := range []int{10, 20, 40, 80, 100, 100} {
-			step := time.Duration(ms) * time.Millisecond
+	const first, limit = 10 * time.Millisecond, 100 * time.Millisecond
+	b := Backoff{Min: first, Max: limit}
+	for _, round := range []string{"at first", "after Reset"} {
+		for i, step := range []time.Duration{first, 2 * first, 4 * first, 8 * first, limit, limit} {
 			if got := b.Next(); got < step/2 || got > step {
-				t.Errorf("round %d: delay %d is %v, want between %v and %v", round, i, got, step/2, step)
+				t.Errorf("%s: delay %d is %v, want between %v and %v", round, i, got, step/2, step)
 			}
 		}
 		b.Reset()
 	}
 }
 
+// Waiters with the same Backoff get different delays, so that they do not all retry at the same moment.
 func TestBackoffHasJitter(t *testing.T) {
-	seen := map[time.Duration]bool{}
-	for range 50 {
+	const (
+		waiters      = 50
+		wantDistinct = waiters * 4 / 5 // The delays are random, so a few may coincide.
+	)
+	delays := map[time.Duration]bool{}
+	for range waiters {
 		b := Backoff{Min: time.Second, Max: time.Second}
-		seen[b.Next()] = true
+		delays[b.Next()] = true
 	}
-	if len(seen) < 40 {
-		t.Errorf("50 delays had only %d values, so waiters would retry at the same moment", len(seen))
+	if len(delays) < wantDistinct {
+		t.Errorf("%d waiters got %d distinct delays, want at least %d", waiters, len(delays), wantDistinct)
 	}
 }
 
+// The smallest step, which cannot be halved, gives neither a panic nor a delay out of range.
 func TestBackoffOfOneNanosecond(t *testing.T) {
-	b := Backoff{Min: 1, Max: 1}
-	for range 10 {
-		if got := b.Next(); got < 0 || got > 1 {
-			t.Fatalf("the delay is %v, want at most 1ns", got)
+	b := Backoff{Min: time.Nanosecond, Max: time.Nanosecond}
+	for range 10 { // The delay is random.
+		if got := b.Next(); got < 0 || got > time.Nanosecond {
+			t.Fatalf("the delay is %v, want 0 or 1ns", got)
 		}
 	}
 }
 
-// A timer allocates, so this test sees one without the race detector.
+// Sleep sets no timer for a zero duration, because a timer that is already due can crash the race detector of
+// Go 1.26 in virtual time. A timer allocates, so the test counts allocations.
 func TestSleepOfZeroSetsNoTimer(t *testing.T) {
 	ctx := t.Context()
 	allocations := testing.AllocsPerRun(1000, func() {
@@ -55,61 +64,79 @@ func TestSleepOfZeroSetsNoTimer(t *testing.T) {
 	}
 }
 
-// With a timer for each call, this crashes the race detector of Go 1.26.
+// Many goroutines can call Sleep with a zero duration in virtual time. If Sleep set a timer for each call, this
+// test would crash the race detector of Go 1.26.
 func TestSleepOfZeroInManyGoroutines(t *testing.T) {
+	const goroutines, sleepsEach = 8, 50000 // many, because the crash is rare
 	synctest.Test(t, func(t *testing.T) {
 		var wg sync.WaitGroup
-		for range 8 {
+		for range goroutines {
 			wg.Go(func() {
-				for range 50000 {
+				for range sleepsEach {
 					if err := Sleep(t.Context(), 0); err != nil {
-						t.Error(err)
+						t.Errorf("Sleep: %v, want nil", err)
 						return
 					}
 				}
 			})
 		}
 		wg.Wait()
-
-		ended, cancel := context.WithCancel(t.Context())
-		cancel()
-		if err := Sleep(ended, -time.Second); !errors.Is(err, context.Canceled) {
-			t.Errorf("a sleep with a cancelled context returns %v", err)
-		}
 	})
 }
 
+// Sleep reports a context that has ended, even if there is no time left to sleep.
+func TestSleepOfANegativeTimeReportsAnEndedContext(t *testing.T) {
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := Sleep(ended, -time.Second); !errors.Is(err, context.Canceled) {
+		t.Errorf("Sleep: %v, want context.Canceled", err)
+	}
+}
+
+// LimitPause shortens the pause of a polling waiter whose deadline is near. The waiter sleeps for at most half of
+// the time left, and wakes for a last poll two round trips and a margin before the deadline. If it is too late for
+// that poll, the pause stays as it is.
 func TestLimitPause(t *testing.T) {
+	const (
+		ms        = time.Millisecond
+		pause     = time.Second
+		margin    = 10 * ms // as in LimitPause
+		roundTrip = 50 * ms
+		lastPoll  = 2*roundTrip + margin // before the deadline
+	)
 	synctest.Test(t, func(t *testing.T) {
-		const ms = time.Millisecond
-		for _, c := range []struct{ left, roundTrip, want time.Duration }{
-			{time.Hour, 0, time.Second},
-			{400 * ms, 0, 200 * ms},
-			{12 * ms, 0, 2 * ms},
-			{150 * ms, 50 * ms, 40 * ms},
-			{110 * ms, 50 * ms, time.Second},
-			{-ms, 0, time.Second},
+		for name, c := range map[string]struct{ left, roundTrip, want time.Duration }{
+			"a distant deadline":                    {left: time.Hour, want: pause},
+			"half of the time left":                 {left: 400 * ms, want: 400 * ms / 2},
+			"until the last poll":                   {left: lastPoll + 40*ms, roundTrip: roundTrip, want: 40 * ms},
+			"until the last poll, on a fast server": {left: margin + 2*ms, want: 2 * ms},
+			"too late for the last poll":            {left: lastPoll, roundTrip: roundTrip, want: pause},
+			"after the deadline":                    {left: -ms, want: pause},
 		} {
-			if got := LimitPause(time.Second, time.Now().Add(c.left), c.roundTrip); got != c.want {
-				t.Errorf("%+v: got %v", c, got)
-			}
+			wantSame(t, name, LimitPause(pause, time.Now().Add(c.left), c.roundTrip), c.want)
 		}
-		if got := LimitPause(time.Second, time.Time{}, 0); got != time.Second {
-			t.Errorf("without a deadline: got %v", got)
-		}
+		var noDeadline time.Time
+		wantSame(t, "without a deadline", LimitPause(pause, noDeadline, 0), pause)
 	})
 }
 
+// A waiter polls once more shortly before its deadline, however long its polling interval is. So it gets a lock
+// that another process releases at nearly the last moment.
 func TestPollingWaitLooksBeforeItsDeadline(t *testing.T) {
+	const (
+		timeout  = time.Second
+		lastPoll = 10 * time.Millisecond // before the deadline; see LimitPause
+	)
 	synctest.Test(t, func(t *testing.T) {
 		f := new(fakeBackend)
-		h := acquire(t, f.lock(f.engine(t, nil), "a"))
-		slow := f.engine(t, func(c *Config) { c.Backstop = Backstop{Min: time.Hour} })
-		time.AfterFunc(980*time.Millisecond, func() { _ = h.Release(t.Context()) })
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		holder := acquire(t, f.lock(f.engine(t, nil), "a"))
+		time.AfterFunc(timeout-2*lastPoll, func() { _ = holder.Release(t.Context()) })
+
+		pollsHourly := f.engine(t, func(c *Config) { c.Backstop = Backstop{Min: time.Hour} })
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
 		defer cancel()
-		if _, err := f.lock(slow, "a").Acquire(ctx); err != nil {
-			t.Error(err)
+		if _, err := f.lock(pollsHourly, "a").Acquire(ctx); err != nil {
+			t.Errorf("Acquire: %v, want the lock", err)
 		}
 	})
 }

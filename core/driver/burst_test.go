@@ -11,55 +11,75 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
-// Waiters whose deadlines are closer together than a round trip get their turn too late for a
-// reply. All report what the first waiter found: a holder, or an outage.
+// Many callers of one process wait for a lock with nearly the same deadline. Only the first asks the server, and
+// the others get their turn too late for a reply. All must still report what the first has found: either a holder
+// (ErrNotAcquired) or an outage (ErrUnavailable).
 func TestBurstOfTimeouts(t *testing.T) {
 	const roundTrip = 5 * time.Millisecond
-	slow := func(ctx context.Context) error { return Sleep(ctx, roundTrip) }
 	for name, test := range map[string]struct {
-		onClaim func(ctx context.Context) error
-		want    error
+		server func(ctx context.Context) error // runs before each request; nil lets the request find the holder
+		want   error
 	}{
-		"held": {slow, core.ErrNotAcquired},
-		"held, and an aborted request looks like an outage": {func(ctx context.Context) error {
-			if slow(ctx) != nil {
+		"working server": {
+			server: func(ctx context.Context) error { return Sleep(ctx, roundTrip) },
+			want:   core.ErrNotAcquired,
+		},
+		"working server, whose driver reports an aborted request as an outage": {
+			server: func(ctx context.Context) error {
+				if Sleep(ctx, roundTrip) != nil {
+					return MayPass(errUnreachable) // MayPass marks an error as transient.
+				}
+				return nil
+			},
+			want: core.ErrNotAcquired,
+		},
+		"refusing server": {
+			server: func(ctx context.Context) error {
+				_ = Sleep(ctx, roundTrip)
 				return MayPass(errUnreachable)
-			}
-			return nil
-		}, core.ErrNotAcquired},
-		"refusing server": {func(ctx context.Context) error { _ = slow(ctx); return MayPass(errUnreachable) }, core.ErrUnavailable},
-		"silent server":   {func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }, core.ErrUnavailable},
+			},
+			want: core.ErrUnavailable,
+		},
+		"silent server": {server: neverReply, want: core.ErrUnavailable},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := &fakeBackend{}
-				holder := acquire(t, f.lock(f.engine(t, nil), "b"))
-				defer holder.Release(t.Context())
-				f.onClaim = test.onClaim
+				otherProcess := acquire(t, f.lock(f.engine(t, nil), "held"))
+				defer otherProcess.Release(t.Context())
+				f.onClaim = test.server
 				e := f.engine(t, nil)
-				for what, wait := range map[string]func(context.Context) (core.Handle, error){
-					"one lock": f.lock(e, "b").Acquire,
-					"a free lock and then the held lock": func(ctx context.Context) (core.Handle, error) {
-						return core.AcquireAll(ctx, f.lock(e, "a"), f.lock(e, "b"))
-					},
-				} {
-					for _, gap := range []time.Duration{0, roundTrip / 10, roundTrip * 3 / 2} {
-						var all sync.WaitGroup
-						for i := range 20 {
-							all.Go(func() {
-								ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-								defer cancel()
-								_, err := wait(ctx)
-								if !errors.Is(err, test.want) || errors.Is(err, core.ErrNotAcquired) == errors.Is(err, core.ErrUnavailable) {
-									t.Errorf("%s, %v apart, waiter %d: %v; want %v", what, gap, i, err, test.want)
-								}
-							})
-							time.Sleep(gap)
-						}
-						all.Wait()
-					}
+				acquireBoth := func(ctx context.Context) (core.Handle, error) {
+					return core.AcquireAll(ctx, f.lock(e, "free"), f.lock(e, "held"))
+				}
+
+				// The deadlines are equal, much closer than a round trip, or a little further apart.
+				for _, gap := range []time.Duration{0, roundTrip / 10, roundTrip * 3 / 2} {
+					wantBurstToFail(t, "Acquire", f.lock(e, "held").Acquire, gap, test.want)
+					wantBurstToFail(t, "AcquireAll", acquireBoth, gap, test.want)
 				}
 			})
 		})
 	}
+}
+
+// wantBurstToFail starts many calls of wait with the same timeout, gap apart. Each must fail with want, and blame
+// either a holder or the backend, but not both.
+func wantBurstToFail(t *testing.T, what string, wait func(context.Context) (core.Handle, error), gap time.Duration, want error) {
+	t.Helper()
+	const waiters = 20
+	var all sync.WaitGroup
+	for i := range waiters {
+		all.Go(func() {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			_, err := wait(ctx)
+			blamesBoth := errors.Is(err, core.ErrNotAcquired) && errors.Is(err, core.ErrUnavailable)
+			if !errors.Is(err, want) || blamesBoth {
+				t.Errorf("%s, %v apart, waiter %d: %v; want only %v", what, gap, i, err, want)
+			}
+		})
+		time.Sleep(gap)
+	}
+	all.Wait()
 }

@@ -8,8 +8,7 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
-// A closingClaim arrives while the engine is closing: its hold is registered and lost again
-// before the acquire returns.
+// A closingClaim closes its engine in Watch, which the engine calls after the grant and before the acquire returns.
 type closingClaim struct{ engine *Engine }
 
 func (c closingClaim) Claim(context.Context) (Claim, error) { return c, nil }
@@ -22,13 +21,16 @@ func (c closingClaim) Watch(lost func(error)) {
 	lost(core.ErrClosed)
 }
 
+// The provider is closed after the backend has granted the lock, and before Acquire has returned. Acquire then fails
+// with ErrClosed, and does not blame the backend.
 func TestAcquireThatCloseOvertakes(t *testing.T) {
 	e, err := New(Config{Backend: "fake"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = e.NewLock("a", closingClaim{e}).Acquire(t.Context())
+	closesAfterTheGrant := closingClaim{engine: e}
+	_, err = e.NewLock("a", closesAfterTheGrant).Acquire(t.Context())
 	if !errors.Is(err, core.ErrClosed) || errors.Is(err, core.ErrUnavailable) {
-		t.Errorf("Acquire: %v; an acquire that Close overtakes must match ErrClosed, and nothing else", err)
+		t.Errorf("Acquire: %v, want ErrClosed and not ErrUnavailable", err)
 	}
 }

@@ -10,7 +10,10 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
-// replyWith makes the next claims fail with these errors, one each.
+// These tests are about errors that last until somebody corrects a setting, such as a refused login; see
+// core.IsMistake. Such an error ends a wait at once, unless the wait has had contact with its backend before.
+
+// replyWith makes the next claims fail with these errors, one each. Later claims work as usual.
 func (f *fakeBackend) replyWith(replies ...error) {
 	f.onClaim = func(context.Context) (err error) {
 		if len(replies) > 0 {
@@ -21,86 +24,124 @@ func (f *fakeBackend) replyWith(replies ...error) {
 	}
 }
 
+// A wait outlasts a refused login only if it has had contact with the backend, which proves its settings right.
+// Finding the lock held by its own process is such a contact, although no request was sent.
 func TestAHolderInTheLocalQueueCountsAsAContact(t *testing.T) {
-	for _, try := range []bool{false, true} {
+	for _, try := range []bool{mayWait, tryOnly} {
 		synctest.Test(t, func(t *testing.T) {
 			f := new(fakeBackend)
 			l := f.lock(f.engine(t, nil), "a")
-			h := acquire(t, l)
-			ctx := AsWait(t.Context())
-			brief, cancel := context.WithTimeout(ctx, time.Second)
+			holder := acquire(t, l)
+			oneWait := AsWait(t.Context()) // All calls with this context count as one wait.
+
+			// The first call, an Acquire or a TryAcquire, finds the holder.
+			brief, cancel := context.WithTimeout(oneWait, time.Second)
 			defer cancel()
 			_, err := l.(*lockMode).acquire(brief, try)
 			wantError(t, "the first call", err, core.ErrNotAcquired)
-			wantSame(t, "the release", h.Release(ctx), nil)
+			wantSame(t, "the error of the release", holder.Release(oneWait), nil)
+
+			// The second call has its login refused once, and retries.
 			f.replyWith(errorOf(core.Denied))
-			_, err = l.Acquire(ctx)
-			wantSame(t, "the second call", err, nil)
+			_, err = l.Acquire(oneWait)
+			wantSame(t, "the error of the second call", err, nil)
 		})
 	}
 }
 
-// The second waiter joins the queue before the first has a reply, and its own first request meets a mistake.
+// A wait outlasts a refused login only if it has had contact with the backend. A waiter that queues behind another
+// of its process inherits that waiter's contact, and so outlasts a refusal of its own first request.
 func TestAWaiterInheritsTheContactOfTheOneAhead(t *testing.T) {
-	for _, reply := range []error{core.ErrNotAcquired, errorOf(core.Denied)} {
+	denied := errorOf(core.Denied)
+	for _, replyToFirst := range []error{core.ErrNotAcquired, denied} {
 		synctest.Test(t, func(t *testing.T) {
-			l, c := newHeldLock(t)
-			ctx, cancel := context.WithCancel(AsReturningStandby(t.Context()))
-			startAcquire(ctx, l)
-			second := startAcquire(t.Context(), l)
-			c.replyFor(10*time.Millisecond, reply)
-			cancel()
-			c.replyFor(time.Second, errorOf(core.Denied))
-			c.replyFor(0, nil)
-			wantSame(t, "the second wait", <-second, nil)
+			l, server := newHeldLock(t)                   // Each request takes 1 ms. replyFor sets the reply, and lets that time pass.
+			hadContact := AsReturningStandby(t.Context()) // So the first waiter outlasts either reply.
+			firstCtx, cancelFirst := context.WithCancel(hadContact)
+			startAcquire(firstCtx, l)
+			second := startAcquire(t.Context(), l) // It queues while the first request is in flight.
+
+			// The first waiter gets its reply, and gives up.
+			server.replyFor(10*time.Millisecond, replyToFirst)
+			cancelFirst()
+
+			// The server refuses the logins of the second waiter for a while, and then grants the lock.
+			server.replyFor(time.Second, denied)
+			server.replyFor(0, nil)
+			wantSame(t, "the error of the second waiter", <-second, nil)
 		})
 	}
 }
 
+// An Acquire whose first request has found the lock held has had contact with the backend, so its settings are
+// right. It retries after a refused login, and gets the lock.
 func TestTheFirstReplyCountsAsAContact(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := new(fakeBackend)
-		f.replyWith(core.ErrNotAcquired, errorOf(core.Denied))
-		acquire(t, f.lock(f.engine(t, nil), "a"))
+		f.replyWith(core.ErrNotAcquired, errorOf(core.Denied)) // The third request succeeds.
+		_, err := f.lock(f.engine(t, nil), "a").Acquire(t.Context())
+		wantSame(t, "the error of Acquire", err, nil)
 	})
 }
 
+// The observer is told of a refused login (a "mistake") only if the call goes on waiting. A call that returns the
+// error to its caller sends no such event.
 func TestOnlyAMistakeThatIsWaitedOutIsObserved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, c := newHeldLock(t)
-		c.replyFor(0, errorOf(core.Denied))
-		ctx := AsReturningStandby(t.Context())
+		l, server := newHeldLock(t)              // The fake server also records the observer's events.
+		server.replyFor(0, errorOf(core.Denied)) // From now on it refuses every login.
+		ctx := AsReturningStandby(t.Context())   // With this context, a wait with time left would retry.
+
 		_, err := l.TryAcquire(ctx)
-		wantSame(t, "a try meets the mistake", core.IsMistake(err), true)
-		_, err = core.Within(l, time.Microsecond).Acquire(ctx)
-		wantSame(t, "so does a wait whose time is over", core.IsMistake(err), true)
-		wantSame(t, "events", len(c.events), 0)
+		wantSame(t, "TryAcquire returns the mistake", core.IsMistake(err), true)
+
+		const overBeforeTheReply = time.Microsecond
+		_, err = core.Within(l, overBeforeTheReply).Acquire(ctx)
+		wantSame(t, "an Acquire without time left returns the mistake", core.IsMistake(err), true)
+
+		wantSame(t, "the number of events", len(server.events), 0)
 	})
 }
 
+// A standby, which waits to take over from a leader, has reached its backend before. So its read of the lock's value
+// retries after refused logins (a "mistake"). The observer is told once of the mistake and the wait, and then of
+// the recovery.
 func TestTheReadOfAStandbyOutlastsAMistake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var types []core.EventType
-		f := new(fakeBackend)
-		f.replyWith(errorOf(core.Denied), errorOf(core.Denied))
-		c := valueClaimer{read: func(ctx context.Context) (core.Value, error) { return core.Value{}, f.onClaim(ctx) }}
-		e := f.engine(t, func(cfg *Config) {
+		refusalsLeft := 2
+		backend := valueClaimer{read: func(context.Context) (core.Value, error) {
+			if refusalsLeft > 0 {
+				refusalsLeft--
+				return core.Value{}, errorOf(core.Denied)
+			}
+			return core.Value{}, nil
+		}}
+		var events []core.EventType
+		e := new(fakeBackend).engine(t, func(cfg *Config) {
 			cfg.Observer = core.ObserverFunc(func(_ context.Context, ev core.Event) {
-				types = append(types, ev.Type)
-				wantSame(t, "the event names the mistake", core.IsMistake(ev.Err), ev.Type != core.EventRecovered)
+				events = append(events, ev.Type)
+				wantMistake := ev.Type != core.EventRecovered
+				wantSame(t, fmt.Sprint(ev.Type, " has the mistake as its error"), core.IsMistake(ev.Err), wantMistake)
 			})
 		})
-		_, err := core.ReadValue(AsReturningStandby(t.Context()), e.NewLock("a", c))
-		wantSame(t, "the read", err, nil)
-		wantSame(t, "events", fmt.Sprint(types), fmt.Sprint([]core.EventType{core.EventDegraded, core.EventWaiting, core.EventRecovered}))
+
+		_, err := core.ReadValue(AsReturningStandby(t.Context()), e.NewLock("a", backend))
+		wantSame(t, "the error of the read", err, nil)
+		want := []core.EventType{core.EventDegraded, core.EventWaiting, core.EventRecovered}
+		wantSame(t, "events", fmt.Sprint(events), fmt.Sprint(want))
 	})
 }
 
+// An unreachable server proves nothing about the login. So an Acquire that has met only an outage, which it retries,
+// still fails at its first refused login.
 func TestAnOutageIsNoContact(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := new(fakeBackend)
-		f.replyWith(MayPass(errorOf(core.Unreachable)), errorOf(core.Denied))
+		outage := MayPass(errorOf(core.Unreachable))
+		f.replyWith(outage, errorOf(core.Denied)) // A third request would succeed.
 		_, err := f.lock(f.engine(t, nil), "a").Acquire(t.Context())
-		wantSame(t, "the mistake ends the wait", core.IsMistake(err), true)
+		if !core.IsMistake(err) {
+			t.Errorf("Acquire: %v, want the refused login", err)
+		}
 	})
 }

@@ -2,7 +2,6 @@ package driver
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync/atomic"
 	"testing"
@@ -13,17 +12,24 @@ import (
 	"github.com/distlock/distlock-go/core/errclass"
 )
 
+// After a failover, both Acquire and TryAcquire wait until grants resume. Only Acquire reports that pause to the
+// callback with which a caller, such as core.AcquireAll, asks why it waits.
 func TestOnlyAWaitReportsThePause(t *testing.T) {
-	for _, try := range []bool{false, true} {
+	for name, c := range map[string]struct{ try, wantReport bool }{
+		"Acquire":    {try: mayWait, wantReport: true},
+		"TryAcquire": {try: tryOnly, wantReport: false},
+	} {
 		synctest.Test(t, func(t *testing.T) {
-			p := &fakePrimary{server: "a"}
-			var reasons []error
+			p := newlyPromotedPrimary()
 			ctx, cancel := context.WithTimeout(t.Context(), 2*testPause)
 			defer cancel()
-			ctx = context.WithValue(ctx, core.EventWaiting, func(reason error) { reasons = append(reasons, reason) })
-			_, err := p.lock(p.open(t), "x").(*lockMode).acquire(ctx, try)
-			wantSame(t, "the acquire", err, nil)
-			wantSame(t, "reported", len(reasons) > 0, !try)
+			var reasons []error
+			callback := func(reason error) { reasons = append(reasons, reason) }
+			ctx = context.WithValue(ctx, core.EventWaiting, callback) // The engine looks for it under this key.
+
+			_, err := p.lock(p.open(t), "x").(*lockMode).acquire(ctx, c.try)
+			wantSame(t, "the error of "+name, err, nil)
+			wantSame(t, name+" has reported a reason", len(reasons) > 0, c.wantReport)
 			for _, reason := range reasons {
 				wantPaused(t, reason)
 			}
@@ -31,125 +37,170 @@ func TestOnlyAWaitReportsThePause(t *testing.T) {
 	}
 }
 
+// An Acquire that waits for the pause after a failover has had a reply from the server, so its settings are right.
+// If the server then refuses logins for a while, the Acquire keeps waiting instead of failing.
 func TestAWaitThatHasSeenThePauseOutlastsAMistake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &fakePrimary{server: "a"}
+		p := newlyPromotedPrimary()
 		result := startAcquire(t.Context(), core.Within(p.lock(p.open(t), "x"), time.Hour))
-		p.failReads(errorOf(core.Denied))
-		time.Sleep(time.Minute)
-		p.failReads(nil)
-		wantSame(t, "the wait", <-result, nil)
+
+		p.failChecks(errorOf(core.Denied))
+		time.Sleep(3 * testPause) // The refusals go on beyond the pause.
+		p.failChecks(nil)
+		wantSame(t, "the error of Acquire", <-result, nil)
 	})
 }
 
+// With the option Failover, an Acquire waits while the checks of the primary fail. When its time is up, it returns
+// their error, and the provider's gauge Stalled shows for how long the backend has not replied.
 func TestFailedChecksAreTheReasonOfAWaitAndAStall(t *testing.T) {
+	const (
+		timeout = time.Minute
+		slack   = 10 * time.Second // The gauge need only cover most of the wait.
+	)
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
-		p.failReads(errclass.New(core.Unreachable, errDown, ""))
+		p.failChecks(errclass.New(core.Unreachable, errDown, ""))
 		e := p.open(t)
-		_, err := core.Within(p.lock(e, "x"), time.Minute).Acquire(t.Context())
-		wantError(t, "the wait", err, errDown)
-		wantSame(t, "stalled", e.Activity().Stalled() > 50*time.Second, true)
-	})
-}
 
-func TestANewAcquireDoesNotWaitForTheBackoffOfTheChecks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p := settledPrimary()
-		p.delay = time.Millisecond // A try ignores a check that has failed before the try looks.
-		p.failReads(errDown)
-		l := p.lock(p.open(t), "x")
-		start := time.Now()
-		for i := range 5 {
-			_, err := l.TryAcquire(t.Context())
-			wantError(t, "the try", err, errDown)
-			wantSame(t, "its end", time.Since(start), time.Duration(i)*minCheckInterval+p.delay)
-			synctest.Wait()
+		_, err := core.Within(p.lock(e, "x"), timeout).Acquire(t.Context())
+		wantError(t, "Acquire", err, errDown)
+		if got := e.Activity().Stalled(); got <= timeout-slack {
+			t.Errorf("Stalled is %v, want more than %v", got, timeout-slack)
 		}
 	})
 }
 
-func TestATryInThePauseOutlastsAFailedCheckOnlyDuringItsEpoch(t *testing.T) {
+// With the option Failover, each TryAcquire during an outage needs a new check of the primary, and fails with it.
+// The engine repeats failed checks at growing intervals, but a new call does not wait for those: its check is sent
+// minCheckInterval after the previous one, the least distance that the engine allows.
+func TestANewAcquireDoesNotWaitForTheBackoffOfTheChecks(t *testing.T) {
+	const (
+		calls      = 5                // enough for a growing interval to show
+		checkTakes = time.Millisecond // not 0, so that the call is already waiting when its check fails
+	)
 	synctest.Test(t, func(t *testing.T) {
-		p := &fakePrimary{server: "a"}
-		e := p.open(t)
-		go func() {
-			time.Sleep(time.Millisecond)
-			p.failReads(errDown)
-			_ = checkNow(t, e)
-			time.Sleep(time.Millisecond)
-			e.cfg.Failover.Connected("b")
-		}()
-		start := time.Now()
-		_, err := p.lock(e, "x").TryAcquire(t.Context())
-		wantError(t, "the try", err, errDown)
-		wantSame(t, "its end", time.Since(start), 2*time.Millisecond)
+		p := settledPrimary()
+		p.delayChecks(checkTakes)
+		p.failChecks(errDown)
+		l := p.lock(p.open(t), "x")
+
+		checkSent := time.Now() // The first check is sent at once.
+		for i := range calls {
+			_, err := l.TryAcquire(t.Context())
+			wantError(t, "TryAcquire", err, errDown)
+			wantSame(t, fmt.Sprintf("the end of call %d, since its check was due", i), time.Since(checkSent), checkTakes)
+
+			synctest.Wait() // The engine schedules its own, later retry.
+			checkSent = checkSent.Add(minCheckInterval)
+		}
 	})
 }
 
+// A TryAcquire waits for the pause after a failover. One failed check of the primary does not end the call, because
+// the earlier check still vouches for the server. Once a connection has reached another server, that is no longer so
+// (the "epoch" has ended), and the call fails with the error of the check.
+func TestATryInThePauseOutlastsAFailedCheckOnlyDuringItsEpoch(t *testing.T) {
+	const (
+		checkFailsAt  = time.Millisecond
+		otherServerAt = 2 * time.Millisecond
+	)
+	synctest.Test(t, func(t *testing.T) {
+		p := newlyPromotedPrimary() // the server "a"
+		e := p.open(t)
+		start := time.Now()
+		time.AfterFunc(checkFailsAt, func() {
+			p.failChecks(errDown)
+			_ = checkNow(t, e)
+		})
+		time.AfterFunc(otherServerAt, func() { e.cfg.Failover.Connected("b") })
+
+		_, err := p.lock(e, "x").TryAcquire(t.Context())
+		wantError(t, "TryAcquire", err, errDown)
+		wantSame(t, "the duration of TryAcquire", time.Since(start), otherServerAt)
+	})
+}
+
+// AwaitPause waits until grants resume after a failover, without taking a lock, and returns true. The observer is
+// told of the pause and of its end, once. Without the option Failover, or after Close, AwaitPause returns false.
 func TestAwaitPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &fakePrimary{server: "a"}
-		wantSame(t, "without a Failover", p.engine(t, nil).AwaitPause(t.Context()), false)
+		p := newlyPromotedPrimary()
+		withoutFailover := p.engine(t, nil)
+		wantSame(t, "AwaitPause without the option", withoutFailover.AwaitPause(t.Context()), false)
+
 		e := p.open(t)
 		start := time.Now()
-		wantSame(t, "with one", e.AwaitPause(t.Context()), true)
-		wantSame(t, "the wait", time.Since(start), testPause)
-		acquire(t, p.lock(e, "x"))
+		wantSame(t, "AwaitPause with the option", e.AwaitPause(t.Context()), true)
+		wantSame(t, "the duration of AwaitPause", time.Since(start), testPause)
+		acquire(t, p.lock(e, "x")) // It must not repeat the events.
 		wantSame(t, "events", fmt.Sprint(p.events), fmt.Sprint([]core.EventType{core.EventDegraded, core.EventRecovered}))
+
 		e.Close()
-		wantSame(t, "after Close", e.AwaitPause(t.Context()), false)
+		wantSame(t, "AwaitPause after Close", e.AwaitPause(t.Context()), false)
 	})
 }
 
-// queueBehindASlowRequest starts an acquire whose request fails after a minute, and returns the lock.
-func (p *fakePrimary) queueBehindASlowRequest(t *testing.T, e *Engine) core.Lock {
-	var sent atomic.Bool
-	p.onClaim = func(ctx context.Context) error {
-		if sent.Swap(true) {
-			return nil
-		}
-		return neverReply(ctx)
-	}
-	l := p.lock(e, "x")
-	startAcquire(t.Context(), core.Within(l, time.Minute))
-	return l
-}
-
-// Both waiters began in the old epoch. The first asks the server in the new one, and hands the lock to the second.
+// Two waiters are queued within their process during a failover and its whole pause. They then get the lock under the
+// new primary without starting over: the first from the server, and the second by a local hand-off. The second hold
+// is tied to that primary, so another failover ends it.
 func TestWaitersInTheLocalQueueMoveToTheNewEpoch(t *testing.T) {
+	const blockedFor = 3 * testPause // The failover and its pause are long over by then.
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
 		e := p.open(t)
 		e.cfg.LocalHandoff = Handoff{Count: 1, For: time.Hour}
-		l := p.queueBehindASlowRequest(t, e)
+		l := p.lock(e, "x")
 		start := time.Now()
+
+		// An acquire whose request hangs blocks the queue until it gives up.
+		var requests atomic.Int32
+		p.onClaim = func(ctx context.Context) error {
+			if requests.Add(1) == 1 {
+				return neverReply(ctx)
+			}
+			return nil
+		}
+		startAcquire(t.Context(), core.Within(l, blockedFor))
+
+		// The two waiters queue behind it before the failover. The first releases the lock at once.
 		go func() { _ = core.Do(t.Context(), l, func(context.Context) error { return nil }) }()
-		time.Sleep(time.Second)
+		synctest.Wait()
 		time.AfterFunc(time.Second, func() { p.moveTo("b", e) })
-		h := acquire(t, l)
-		wantSame(t, "the wait", time.Since(start), time.Minute)
-		wantSame(t, "the token of the hand-off", h.Token(), 11)
+		second := acquire(t, l)
+		wantSame(t, "the time of the second waiter's grant", time.Since(start), blockedFor)
+		const firstWaitersToken = fakeTokenStep // the fake server's first grant; a hand-off adds 1
+		wantSame(t, "the second waiter's token", second.Token(), firstWaitersToken+1)
+
 		p.moveTo("c", e)
-		wantError(t, "the hold after another failover", h.Err(), errOtherServer)
+		wantError(t, "the hold after another failover", second.Err(), errOtherServer)
 	})
 }
 
+// A failover ends a hold, so the waiter that is queued behind it in the same process gets its turn while grants are
+// paused. That waiter sends no request until the pause is over. Meanwhile the backend is told to give up any place
+// that it keeps for the waiter in the server's queue.
 func TestAWaiterWhoseTurnComesInThePauseSendsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
 		e := p.open(t)
-		acquire(t, p.lock(e, "x"))
-		keeper := &placeKeeper{Claimer: new(nopClaimer)}
+		holdUntilCleanup(t, p.lock(e, "x"))
 		time.AfterFunc(time.Second, func() { p.moveTo("b", e) })
-		wantSame(t, "requests", acquire(t, core.Within(e.NewLock("x", keeper), time.Hour)).Token(), 1)
-		wantSame(t, "places given up", keeper.calls.Load(), 1)
+
+		// The waiter's backend grants every request, with the tokens 1, 2, 3 and so on, and counts the calls of GaveUp.
+		backend := &placeKeeper{Claimer: new(nopClaimer)}
+		waiter := acquire(t, core.Within(e.NewLock("x", backend), time.Hour))
+		wantSame(t, "the token, and so the number of requests", waiter.Token(), 1)
+		wantSame(t, "calls of GaveUp", backend.calls.Load(), 1)
 	})
 }
 
+// With the option Failover, a reply does not count if a connection has reached another server during the request.
+// If that happens to every request, TryAcquire gives up after maxTries of them, and says that the primary is not
+// confirmed.
 func TestATryFailsIfEachOfItsEpochsEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := settledPrimary()
+		p := settledPrimary() // the server "a"
 		e := p.open(t)
 		requests := 0
 		p.onClaim = func(context.Context) error {
@@ -157,48 +208,66 @@ func TestATryFailsIfEachOfItsEpochsEnds(t *testing.T) {
 			e.cfg.Failover.Connected("b")
 			return core.ErrNotAcquired
 		}
+
 		_, err := p.lock(e, "x").TryAcquire(t.Context())
-		wantError(t, "the try", err, errUnconfirmed)
+		wantError(t, "TryAcquire", err, errUnconfirmed)
 		wantSame(t, "requests", requests, maxTries)
 	})
 }
 
-// The first request ends its epoch. The acquire has then reached the backend, but has not reported a wait yet.
-// The third ends the next epoch during a mistake, whose end the observer must still learn.
+// With the option Failover, an Acquire starts over if a connection reaches another server during its request. It is
+// still one call: it remembers that it has reached the backend, and so outlasts a refused login, and the observer
+// gets each event once.
 func TestAnAcquireContinuesInTheNextEpoch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := settledPrimary()
+		p := settledPrimary() // the server "a"
 		e := p.open(t)
-		var types []core.EventType
-		recordEventTypes(&types)(&e.cfg)
-		replies := []error{errDown, errorOf(core.Denied), errDown, core.ErrNotAcquired, core.ErrNotAcquired, nil}
+		var events []core.EventType
+		recordEventTypes(&events)(&e.cfg) // replaces the engine's observer
+		replies := []struct {
+			err         error
+			otherServer bool // a connection reaches another server during the request
+		}{
+			{err: errDown, otherServer: true}, // The call starts over.
+			{err: errorOf(core.Denied)},       // EventDegraded and EventWaiting
+			{err: errDown, otherServer: true}, // The call starts over, while the refused login is being reported.
+			{err: core.ErrNotAcquired},        // EventRecovered, because the login works
+			{err: core.ErrNotAcquired},        // no second EventWaiting
+			{err: nil},                        // EventAcquired
+		}
 		p.onClaim = func(context.Context) error {
-			err := replies[0]
+			next := replies[0]
 			replies = replies[1:]
-			if errors.Is(err, errDown) {
+			if next.otherServer {
 				e.cfg.Failover.Connected("b")
 			}
-			return err
+			return next.err
 		}
-		acquire(t, p.lock(e, "x"))
-		wantSame(t, "events", fmt.Sprint(types), fmt.Sprint([]core.EventType{core.EventDegraded, core.EventWaiting, core.EventRecovered, core.EventAcquired}))
+
+		holdUntilCleanup(t, p.lock(e, "x"))
+		want := []core.EventType{core.EventDegraded, core.EventWaiting, core.EventRecovered, core.EventAcquired}
+		wantSame(t, "events", fmt.Sprint(events), fmt.Sprint(want))
 	})
 }
 
+// An exported hold can pass between processes with and without the option Failover. After a failover, a process with
+// the option refuses to import it, because the new primary may have missed that the hold had ended.
 func TestAnExportedHoldEndsWithItsEpoch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
 		e := p.open(t)
-		with := p.portable(e)
-		without := p.portable(p.engine(t, nil))
-		text := export(t, acquire(t, with))
-		for _, l := range []core.Lock{with, without, with} {
-			h, err := core.Import(t.Context(), l, text)
-			wantSame(t, "an import", err, nil)
+		withFailover := p.portable(e)
+		withoutFailover := p.portable(p.engine(t, nil))
+
+		text := export(t, acquire(t, withFailover))
+		for _, importer := range []core.Lock{withFailover, withoutFailover, withFailover} {
+			h, err := core.Import(t.Context(), importer, text)
+			wantSame(t, "the error of an import before the failover", err, nil)
 			text = export(t, h)
 		}
+
 		p.moveTo("b", e)
-		_, err := core.Import(t.Context(), with, text)
-		wantError(t, "an import after a failover", err, errImportEpoch)
+		_, err := core.Import(t.Context(), withFailover, text)
+		wantError(t, "an import after the failover", err, errImportEpoch)
 	})
 }

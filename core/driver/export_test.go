@@ -24,10 +24,12 @@ func (p portableClaimer) Import(ctx context.Context, _ string) (Claim, error) {
 	return p.Claim(ctx)
 }
 
+// portable returns the lock "a", whose holds can be exported and imported.
 func (f *fakeBackend) portable(e *Engine) core.Lock {
 	return e.NewLock("a", portableClaimer{fakeClaimer{f, "a"}})
 }
 
+// export returns the text with which another process can import the hold.
 func export(t *testing.T, h core.Handle) string {
 	t.Helper()
 	text, err := core.Export(t.Context(), h)
@@ -44,29 +46,35 @@ func recordEventTypes(types *[]core.EventType) func(*Config) {
 	}
 }
 
-// The observer sees an export as a release, and an import as an acquire. Neither leaks a
-// context, which the engine's context would keep until Close.
+// The observer sees an export as a release, and an import as an acquire. Neither leaks the context of its
+// request, which the engine would otherwise keep in memory until Close.
 func TestExportAndImportAreReleaseAndAcquire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var types []core.EventType
-		var asked []context.Context
-		note := func(ctx context.Context) error { asked = append(asked, ctx); return nil }
-		f := &fakeBackend{onClaim: note, onRenew: func(ctx context.Context, _ int) error { return note(ctx) }}
-		l := f.portable(f.engine(t, recordEventTypes(&types)))
+		var requests []context.Context
+		record := func(ctx context.Context) error {
+			requests = append(requests, ctx)
+			return nil
+		}
+		f := &fakeBackend{onClaim: record, onRenew: func(ctx context.Context, _ int) error { return record(ctx) }}
+		var events []core.EventType
+		l := f.portable(f.engine(t, recordEventTypes(&events)))
 		h := acquire(t, l)
+
+		// After the export, a release of the old handle leaves the lock to the importer.
 		text := export(t, h)
 		if err := h.Release(t.Context()); err != nil || !f.held("a") {
-			t.Errorf("Release after Export: %v; the server has the claim: %t", err, f.held("a"))
+			t.Errorf("Release after Export: %v, held at the server: %t; want nil and true", err, f.held("a"))
 		}
-		next, err := core.Import(t.Context(), l, text)
+		imported, err := core.Import(t.Context(), l, text)
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer next.Release(t.Context())
-		if want := []core.EventType{core.EventAcquired, core.EventReleased, core.EventAcquired}; !slices.Equal(types, want) {
-			t.Errorf("the events are %v, want %v", types, want)
+		defer imported.Release(t.Context())
+
+		if want := []core.EventType{core.EventAcquired, core.EventReleased, core.EventAcquired}; !slices.Equal(events, want) {
+			t.Errorf("the events are %v, want %v", events, want)
 		}
-		for i, ctx := range asked {
+		for i, ctx := range requests {
 			if ctx.Err() == nil {
 				t.Errorf("the context of request %d has not ended", i)
 			}
@@ -79,57 +87,89 @@ type renewerFunc func(context.Context) []error
 
 func (f renewerFunc) Renew(ctx context.Context, _ []Claim) []error { return f(ctx) }
 
-// If its renewal fails, Export returns that error. The hold continues, unless the backend has
-// lost it.
+// Export renews the lease first, so that the importer has time. If that renewal fails, Export returns the error.
+// The hold continues, unless the backend has lost it.
 func TestExportWithoutARenewal(t *testing.T) {
 	for name, c := range map[string]struct {
 		renew      renewerFunc
-		want, hold error
+		wantExport error
+		wantHold   error // nil if the hold continues
 	}{
-		"refused":   {func(context.Context) []error { return []error{errDown} }, errDown, nil},
-		"no result": {func(context.Context) []error { return nil }, core.ErrUnavailable, nil},
-		"silent":    {func(ctx context.Context) []error { <-ctx.Done(); return []error{ctx.Err()} }, core.ErrUnavailable, nil},
-		"lost":      {func(context.Context) []error { return []error{core.ErrLost} }, core.ErrLost, core.ErrLost},
+		"the server is down": {
+			renew:      func(context.Context) []error { return []error{errDown} },
+			wantExport: errDown,
+		},
+		"the backend returns no result": {
+			renew:      func(context.Context) []error { return nil },
+			wantExport: core.ErrUnavailable,
+		},
+		"the server never replies": {
+			renew:      func(ctx context.Context) []error { return []error{neverReply(ctx)} },
+			wantExport: core.ErrUnavailable,
+		},
+		"the server has lost the hold": {
+			renew:      func(context.Context) []error { return []error{core.ErrLost} },
+			wantExport: core.ErrLost,
+			wantHold:   core.ErrLost,
+		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f := &fakeBackend{}
-			h := acquire(t, f.portable(f.engine(t, func(cfg *Config) { cfg.Renewer = c.renew })))
-			if _, err := core.Export(t.Context(), h); !errors.Is(err, c.want) || !errors.Is(h.Err(), c.hold) {
-				t.Errorf("%s: Export: %v, the hold: %v; want %v and %v", name, err, h.Err(), c.want, c.hold)
-			}
+			e := f.engine(t, func(cfg *Config) { cfg.Renewer = c.renew })
+			h := acquire(t, f.portable(e))
+			_, err := core.Export(t.Context(), h)
+			wantError(t, name+": Export", err, c.wantExport)
+			wantError(t, name+": Err of the hold", h.Err(), c.wantHold)
 		})
 	}
 }
 
+// Only a plain lock with a lease, on a backend that can import it, can be exported. Export refuses any other
+// hold, which then continues.
 func TestHoldsThatCannotBeExported(t *testing.T) {
-	for name, object := range map[string]func(*fakeBackend) core.Lock{
-		"no import": func(f *fakeBackend) core.Lock { return f.lock(f.engine(t, nil), "a") },
-		"no leases": func(f *fakeBackend) core.Lock {
-			return f.portable(f.engine(t, func(c *Config) { c.Lease, c.Renewer = 0, nil }))
+	for name, newLock := range map[string]func(*fakeBackend) core.Lock{
+		"a backend without Import": func(f *fakeBackend) core.Lock { return f.lock(f.engine(t, nil), "a") },
+		"an engine without leases": func(f *fakeBackend) core.Lock {
+			return f.portable(f.engine(t, func(c *Config) {
+				c.Lease = 0
+				c.Renewer = nil
+			}))
 		},
-		"a permit": func(f *fakeBackend) core.Lock {
-			return f.engine(t, nil).NewSemaphore("a", 1, portableClaimer{fakeClaimer{f, "a"}})
+		"a permit of a semaphore": func(f *fakeBackend) core.Lock {
+			const limit = 1
+			return f.engine(t, nil).NewSemaphore("a", limit, portableClaimer{fakeClaimer{f, "a"}})
 		},
 	} {
-		h := acquire(t, object(&fakeBackend{}))
+		h := acquire(t, newLock(&fakeBackend{}))
 		if _, err := core.Export(t.Context(), h); !errors.Is(err, errors.ErrUnsupported) || h.Err() != nil {
-			t.Errorf("%s: Export: %v, the hold: %v", name, err, h.Err())
+			t.Errorf("%s: Export: %v, Err of the hold: %v; want ErrUnsupported and nil", name, err, h.Err())
 		}
 	}
 }
 
+// Import refuses an exported text that was cut or changed on its way. The text consists of a prefix, a digest of
+// the lock's name, a dot, and the backend's own part in base64.
 func TestImportOfADamagedText(t *testing.T) {
 	f := &fakeBackend{}
 	l := f.portable(f.engine(t, nil))
 	text := export(t, acquire(t, l))
 	dot := strings.LastIndex(text, ".")
-	for _, bad := range []string{"", text[len(exportPrefix):], text[:dot], text[:dot+1], text + "!", text[:dot] + "x" + text[dot:]} {
+	for damage, bad := range map[string]string{
+		"empty":                 "",
+		"no prefix":             text[len(exportPrefix):],
+		"cut before the dot":    text[:dot],
+		"cut after the dot":     text[:dot+1],
+		"not base64":            text + "!",
+		"another lock's digest": text[:dot] + "x" + text[dot:],
+	} {
 		if _, err := core.Import(t.Context(), l, bad); !errors.Is(err, core.ErrInvalid) {
-			t.Errorf("Import of %q: %v, want ErrInvalid", bad, err)
+			t.Errorf("%s: Import of %q: %v, want ErrInvalid", damage, bad, err)
 		}
 	}
 }
 
+// An exported hold no longer blocks other callers in its own process. If nobody imports the hold, its lease
+// expires at the server, and the same process can take the lock again.
 func TestExportLeavesTheLocalQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{}
@@ -137,7 +177,7 @@ func TestExportLeavesTheLocalQueue(t *testing.T) {
 		export(t, acquire(t, l))
 		time.Sleep(leaseDuration)
 		if _, err := l.TryAcquire(t.Context()); err != nil {
-			t.Errorf("TryAcquire after the lease: %v", err)
+			t.Errorf("TryAcquire after the lease: %v, want nil", err)
 		}
 	})
 }

@@ -17,438 +17,483 @@ import (
 	"github.com/distlock/distlock-go/core/internal/lease"
 )
 
-const testPause = 20 * time.Second
-
-// trustedCheck is how much of trustFor a provider relies on.
-const trustedCheck = trustFor - trustFor/100 - 2*time.Millisecond
-
-// A fakePrimary is an address, and the server behind it.
-type fakePrimary struct {
-	fakeBackend
-
-	state  sync.Mutex
-	server string
-	marker string
-	offset time.Duration // of the server's clock
-	delay  time.Duration // of the reply to a read
-	err    error         // of every read
-	reads  []time.Time   // when each began
-	marks  int
-	left   []string         // the arguments of LeaveOthers
-	events []core.EventType // about the pause
-}
-
-// settledPrimary returns a server whose pause is long over.
-func settledPrimary() *fakePrimary {
-	return &fakePrimary{server: "a", marker: marker{"old", time.Now().Add(-time.Hour).UnixMicro(), "a"}.String()}
-}
-
-func (p *fakePrimary) with(f func()) {
-	p.state.Lock()
-	defer p.state.Unlock()
-	f()
-}
-
-func (p *fakePrimary) Read(ctx context.Context) (seen Sighting, err error) {
-	var delay time.Duration
-	p.with(func() {
-		p.reads = append(p.reads, time.Now())
-		seen = Sighting{p.server, p.marker, time.Now().Add(p.offset)}
-		delay = p.delay
-		err = p.err
-	})
-	return seen, errors.Join(err, Sleep(ctx, delay))
-}
-
-func (p *fakePrimary) Mark(_ context.Context, seen Sighting, marker string) error {
-	p.with(func() {
-		if seen.Server == p.server && seen.Marker == p.marker {
-			p.marker = marker
-			p.marks++
-		}
-	})
-	return nil
-}
-
-func (p *fakePrimary) LeaveOthers(server string) { p.with(func() { p.left = append(p.left, server) }) }
-
-func (p *fakePrimary) Observe(_ context.Context, e core.Event) {
-	if e.Type == core.EventDegraded || e.Type == core.EventRecovered {
-		p.with(func() { p.events = append(p.events, e.Type) })
-	}
-}
-
-func (p *fakePrimary) readCount() (n int) {
-	synctest.Wait()
-	p.with(func() { n = len(p.reads) })
-	return n
-}
-
-func (p *fakePrimary) open(t *testing.T) *Engine { return p.openAt(t, lease.System()) }
-
-func (p *fakePrimary) openAt(t *testing.T, clock lease.Clock) *Engine {
-	t.Helper()
-	f, err := NewFailover(testPause, p)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return p.engineAt(t, clock, func(c *Config) {
-		c.Failover = f
-		c.Observer = p
-		c.Lease = p.lease()
-	})
-}
-
-func wantSame[T comparable](t *testing.T, what string, got, want T) {
-	t.Helper()
-	if got != want {
-		t.Fatalf("%s: %v, want %v", what, got, want)
-	}
-}
-
-func wantPaused(t *testing.T, err error) {
-	t.Helper()
-	if e := core.Explain(err); e.Class != core.NotReady || e.Option != failoverOption || errors.Is(err, core.ErrNotAcquired) {
-		t.Fatalf("the error is %v, want that of the pause", err)
-	}
-}
-
+// The option Failover is the time for which grants pause after a failover. 0 turns the option off, and any other
+// value must be from 11 s to an hour.
 func TestThePauseHasLimits(t *testing.T) {
-	for pause, valid := range map[time.Duration]bool{-1: false, 0: true, 11*time.Second - 1: false, 11 * time.Second: true, time.Hour: true, time.Hour + 1: false} {
-		f, err := NewFailover(pause, nil)
-		wantSame(t, fmt.Sprint("invalid ", pause), errors.Is(err, core.ErrInvalid), !valid)
-		wantSame(t, fmt.Sprint("on ", pause), f != nil, valid && pause > 0)
+	const shortest, longest = 11 * time.Second, time.Hour
+	for _, c := range []struct {
+		pause   time.Duration
+		wantOn  bool
+		wantErr error
+	}{
+		{pause: -1, wantErr: core.ErrInvalid},
+		{pause: 0, wantOn: false},
+		{pause: shortest - 1, wantErr: core.ErrInvalid},
+		{pause: shortest, wantOn: true},
+		{pause: longest, wantOn: true},
+		{pause: longest + 1, wantErr: core.ErrInvalid},
+	} {
+		f, err := NewFailover(c.pause, newlyPromotedPrimary())
+		wantError(t, fmt.Sprint("NewFailover with ", c.pause), err, c.wantErr)
+		wantSame(t, fmt.Sprint("the option is on with ", c.pause), f != nil, c.wantOn)
 	}
 }
 
+// With the option Failover, no lock is granted for testPause after a failover. The first process stores the start of
+// that pause on the server, as a marker, so later processes wait only for the rest of it, whatever their own clocks
+// say. Each call of p.open stands for a new process.
 func TestAllProcessesShareOnePause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &fakePrimary{server: "a", offset: -time.Hour}
+		p := newlyPromotedPrimary()
+		p.offset = -time.Hour // The server's clock differs from those of the processes.
 		start := time.Now()
+
+		// The first process begins the pause, gives up early in it, and exits.
 		first := p.open(t)
-		_, err := core.Within(p.lock(first, "x"), 5*time.Second).Acquire(t.Context())
+		_, err := core.Within(p.lock(first, "x"), testPause/4).Acquire(t.Context())
 		wantPaused(t, err)
 		first.Close()
+
+		// The second waits for the rest. Even TryAcquire does that.
 		_, err = p.lock(p.open(t), "x").TryAcquire(t.Context())
-		wantSame(t, "the try", err, nil)
-		wantSame(t, "its end", time.Since(start), testPause)
+		wantSame(t, "the error of the second process", err, nil)
+		wantSame(t, "the time of its grant", time.Since(start), testPause)
+
+		// The third does not wait.
 		acquire(t, p.lock(p.open(t), "y"))
-		wantSame(t, "the end of a later acquire", time.Since(start), testPause)
-		wantSame(t, "markers", p.marks, 1)
-		wantSame(t, "events", fmt.Sprint(p.events), fmt.Sprint([]core.EventType{core.EventDegraded, core.EventDegraded, core.EventRecovered}))
+		wantSame(t, "the time of the third process's grant", time.Since(start), testPause)
+
+		wantSame(t, "markers written", p.marks, 1)
+		want := []core.EventType{
+			core.EventDegraded,                      // of the first process
+			core.EventDegraded, core.EventRecovered, // of the second
+		}
+		wantSame(t, "events", fmt.Sprint(p.events), fmt.Sprint(want))
 	})
 }
 
+// With the option Failover, a provider checks every checkInterval that its server is still the primary, but only while
+// it is in use. Short holds share one check, and an idle provider sends nothing.
 func TestOnlyAProviderInUseChecks(t *testing.T) {
+	const (
+		longHold         = 5 * time.Minute
+		shortestInterval = checkInterval * 9 / 10 // Jitter takes off up to a tenth.
+		fewestChecks     = int(longHold / checkInterval)
+		mostChecks       = int(longHold/shortestInterval) + 1 // rounded up
+	)
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
 		e := p.open(t)
-		wantSame(t, "Verify", e.cfg.Failover.Verify(t.Context()), nil)
+
+		// The check at opening (Verify) serves a burst of short holds, and none follows in an idle hour.
+		wantSame(t, "the error of Verify", e.cfg.Failover.Verify(t.Context()), nil)
 		for range 100 {
-			wantSame(t, "release", acquire(t, p.lock(e, "x")).Release(t.Context()), nil)
+			wantSame(t, "the error of a release", acquire(t, p.lock(e, "x")).Release(t.Context()), nil)
 			time.Sleep(time.Millisecond)
 		}
 		time.Sleep(time.Hour)
-		wantSame(t, "checks of a short run", p.readCount(), 1)
-		wantSame(t, "holding before", e.cfg.Failover.Holding(), false)
+		wantSame(t, "checks until the end of the idle hour", p.checkCount(), 1)
+		wantSame(t, "Holding while idle", e.cfg.Failover.Holding(), false)
+
+		// The next acquire needs one new check.
 		h := acquire(t, p.lock(e, "x"))
-		wantSame(t, "holding", e.cfg.Failover.Holding(), true)
-		wantSame(t, "checks after idleness", p.readCount(), 2)
-		time.Sleep(5 * time.Minute)
-		if n := p.readCount() - 2; n < 100 || n > 112 || h.Err() != nil {
-			t.Fatalf("%d checks in five minutes; the hold: %v", n, h.Err())
+		wantSame(t, "Holding after the acquire", e.cfg.Failover.Holding(), true)
+		before := p.checkCount()
+		wantSame(t, "checks until the acquire", before, 2)
+
+		// The checks go on while the hold lasts.
+		time.Sleep(longHold)
+		if n := p.checkCount() - before; n < fewestChecks || n > mostChecks {
+			t.Fatalf("%d checks in %v, want %d to %d", n, longHold, fewestChecks, mostChecks)
 		}
+		wantSame(t, "the error of the hold", h.Err(), nil)
 	})
 }
 
+// With the option Failover, an acquire needs a recent check that the server is still the primary. A provider that
+// takes a lock briefly every second makes those checks in the background, so only its first acquire waits for one.
 func TestShortHoldsNeverWaitForACheck(t *testing.T) {
+	const checkTakes = 100 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
-		p.delay = 100 * time.Millisecond
+		p.delayChecks(checkTakes)
 		l := p.lock(p.open(t), "x")
-		start := time.Now()
-		for range 60 {
-			wantSame(t, "release", acquire(t, l).Release(t.Context()), nil)
+		var waited time.Duration
+		for range 60 { // A minute has many intervals between checks.
+			start := time.Now()
+			wantSame(t, "the error of a release", acquire(t, l).Release(t.Context()), nil)
+			waited += time.Since(start)
 			time.Sleep(time.Second)
 		}
-		wantSame(t, "all waits", time.Since(start)-time.Minute, p.delay)
+		wantSame(t, "the sum of all waits", waited, checkTakes)
 	})
 }
 
+// With the option Failover, a hold lasts only for trustedCheck after the last check that has confirmed the primary.
+// That time counts from when the check was sent, so a slow reply does not lengthen it. The error of the lost hold
+// says why the later checks have failed.
 func TestTrustCountsFromBeforeTheCheck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
-		p.delay = time.Second
-		start := time.Now()
-		h := acquire(t, p.lock(p.open(t), "x"))
-		p.with(func() { p.err = errDown })
-		wantSame(t, "the loss", lostAfter(t, h, start), trustedCheck)
-		wantSame(t, "it names the cause", errors.Is(h.Err(), errDown) && strings.Contains(h.Err().Error(), errDown.Error()), true)
+		p.delayChecks(time.Second)
+		checkSent := time.Now()
+		h := acquire(t, p.lock(p.open(t), "x")) // It makes the only successful check.
+		p.failChecks(errDown)
+
+		wantSame(t, "the time until the loss", lostAfter(t, h, checkSent), trustedCheck)
+		if err := h.Err(); !errors.Is(err, errDown) || !strings.Contains(err.Error(), errDown.Error()) {
+			t.Errorf("Err is %v, want it to match and to quote %q", err, errDown)
+		}
 	})
 }
 
+// With the option Failover, a hold depends on regular checks over new connections. It survives five seconds in which
+// those connections are refused or hang, wherever that outage begins between two checks.
 func TestAHoldOutlastsFiveSecondsWithoutNewConnections(t *testing.T) {
+	const (
+		outage        = 5 * time.Second
+		refusedAtOnce = 0
+		hanging       = time.Hour
+	)
 	for begin := time.Duration(0); begin < checkInterval; begin += 100 * time.Millisecond {
-		for _, delay := range []time.Duration{0, time.Hour} {
+		for _, delay := range []time.Duration{refusedAtOnce, hanging} {
 			synctest.Test(t, func(t *testing.T) {
 				p := settledPrimary()
 				h := acquire(t, p.lock(p.open(t), "x"))
 				time.Sleep(begin)
-				p.with(func() { p.delay = delay })
-				p.with(func() { p.err = errDown })
-				time.Sleep(5 * time.Second)
-				p.with(func() { p.err = nil })
-				p.with(func() { p.delay = 0 })
-				time.Sleep(time.Minute)
-				wantSame(t, "the hold", h.Err(), nil)
+
+				p.delayChecks(delay)
+				p.failChecks(errDown)
+				time.Sleep(outage)
+				p.failChecks(nil)
+				p.delayChecks(0)
+
+				time.Sleep(time.Minute) // long enough for a loss to show
+				if err := h.Err(); err != nil {
+					t.Fatalf("after an outage from %v on, with replies delayed by %v: %v, want no loss", begin, delay, err)
+				}
 			})
 		}
 	}
 }
 
-// A slowLeaver needs a second to leave a server.
-type slowLeaver struct{ *fakePrimary }
+// A slowLeaver needs that long to close its connections to other servers.
+type slowLeaver struct {
+	*fakePrimary
+	takes time.Duration
+}
 
 func (p slowLeaver) LeaveOthers(server string) {
-	time.Sleep(time.Second)
+	time.Sleep(p.takes)
 	p.fakePrimary.LeaveOthers(server)
 }
 
+// With the option Failover, a provider checks every checkInterval which server is the primary. When it finds a new
+// one, the hold is lost at once. The release waits until the provider has closed its connections to the old server,
+// so that it frees the replicated hold on the new one.
 func TestALostHoldIsReleasedOnTheNewPrimary(t *testing.T) {
+	const switchTakes = time.Second // to close the connections to other servers
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
-		releasedAt := make(chan string, 1)
+		releasedOn := make(chan string, 1)
 		p.onRelease = func(context.Context) error {
-			p.with(func() { releasedAt <- p.left[len(p.left)-1] })
+			p.with(func() { releasedOn <- p.left[len(p.left)-1] }) // the server of the last completed switch
 			return nil
 		}
 		e := p.open(t)
-		e.cfg.Failover.primary = slowLeaver{p}
+		e.cfg.Failover.primary = slowLeaver{fakePrimary: p, takes: switchTakes}
 		h := acquire(t, p.lock(e, "x"))
-		p.with(func() { p.server = "b" })
-		wantSame(t, "lost before that", lostAfter(t, h, time.Now()) <= checkInterval-time.Second, true)
-		e.Close()
-		wantSame(t, "the server", <-releasedAt, "b")
+
+		// The acquire, too, has waited for a switch after its check. So that much of the interval has already passed.
+		p.failOverTo("b")
+		wantLostWithin(t, h, checkInterval-switchTakes)
+
+		e.Close() // It waits for the release.
+		wantSame(t, "the server that got the release", <-releasedOn, "b")
 	})
 }
 
+// The option Failover cannot work behind a connection pooler, and some poolers show only in some checks. So after
+// a check has found one, acquires fail for refusalMemory even if later checks succeed. Existing holds continue.
 func TestOneRefusalStopsAcquiresForAWhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
 		e := p.open(t)
-		h := acquire(t, p.lock(e, "x"))
-		p.with(func() { p.err = errclass.RefuseFailover("a pooler", "") })
-		time.Sleep(checkInterval + time.Second)
-		p.with(func() { p.err = nil })
+		existing := acquire(t, p.lock(e, "x"))
+		p.failChecks(errclass.RefuseFailover("a pooler", ""))
+		time.Sleep(checkInterval + time.Second) // The next regular check finds the pooler.
+		p.failChecks(nil)
+
 		_, err := p.lock(e, "y").Acquire(t.Context())
-		wantSame(t, "refused", errors.Is(err, errors.ErrUnsupported), true)
+		wantError(t, "an acquire soon after the refusal", err, errors.ErrUnsupported)
+
 		time.Sleep(refusalMemory)
-		acquire(t, p.lock(e, "y"))
-		wantSame(t, "the hold", h.Err(), nil)
+		_, err = p.lock(e, "y").Acquire(t.Context())
+		wantSame(t, "the error of a later acquire", err, nil)
+		wantSame(t, "the error of the existing hold", existing.Err(), nil)
 	})
 }
 
+// With the option Failover, a hold lasts only for trustFor after the last check of the primary. A machine that was
+// suspended for that long sees it by its wall clock, although its timers have stood still. Err reports the loss at
+// once, and Done is closed by the next check.
 func TestASuspendedMachineKnowsThatItsEpochHasEnded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
-		p.duration = time.Hour
-		var slept atomic.Int64
-		e := p.openAt(t, lease.Clock{Now: time.Now, Wall: func() time.Time { return time.Now().Add(time.Duration(slept.Load())) }})
-		asked := acquire(t, p.lock(e, "x"))
-		watched := acquire(t, p.lock(e, "y"))
+		p.duration = time.Hour // The lease is too long to be the reason for a loss.
+		var suspendedFor atomic.Int64
+		wallClock := func() time.Time { return time.Now().Add(time.Duration(suspendedFor.Load())) }
+		e := p.openAt(t, lease.Clock{Now: time.Now, Wall: wallClock})
+		callsErr := acquire(t, p.lock(e, "x"))
+		awaitsDone := acquire(t, p.lock(e, "y"))
 		synctest.Wait()
-		slept.Store(int64(trustFor))
-		wantSame(t, "lost at once", errors.Is(asked.Err(), core.ErrLost), true)
-		wantSame(t, "Done by the next check", lostAfter(t, watched, time.Now()) <= checkInterval, true)
+
+		suspendedFor.Store(int64(trustFor))
+		wantError(t, "Err right after the suspension", callsErr.Err(), core.ErrLost)
+		wantLostWithin(t, awaitsDone, checkInterval)
 	})
 }
 
+// With the option Failover, all holds end when the provider meets another server, or finds that the marker which it
+// keeps on the server is gone. Grants then pause for testPause, and the provider keeps only its connections to the
+// present primary.
 func TestWhatEndsAnEpoch(t *testing.T) {
 	for name, c := range map[string]struct {
-		change func(*fakePrimary, *Failover)
-		cause  error
-		within time.Duration
+		change      func(*fakePrimary, *Engine)
+		wantCause   error
+		wantWithin  time.Duration
+		wantServers []string // to which the provider has confined its connections, in order
 	}{
-		"another server": {func(p *fakePrimary, _ *Failover) { p.with(func() { p.server = "b" }) }, errOtherServer, checkInterval},
-		"no marker":      {func(p *fakePrimary, _ *Failover) { p.with(func() { p.marker = "" }) }, errOtherMarker, checkInterval},
-		"a connection": {func(p *fakePrimary, f *Failover) {
-			p.with(func() { p.server = "b" })
-			f.Connected("b")
-		}, errOtherServer, 0},
+		"a check finds another server": {
+			change:      func(p *fakePrimary, _ *Engine) { p.failOverTo("b") },
+			wantCause:   errOtherServer,
+			wantWithin:  checkInterval,
+			wantServers: []string{"a", "b"},
+		},
+		"a check finds no marker": {
+			change:      func(p *fakePrimary, _ *Engine) { p.with(func() { p.marker = "" }) },
+			wantCause:   errOtherMarker,
+			wantWithin:  checkInterval,
+			wantServers: []string{"a"},
+		},
+		"a new connection reaches another server": {
+			change:      func(p *fakePrimary, e *Engine) { p.moveTo("b", e) },
+			wantCause:   errOtherServer,
+			wantWithin:  0,
+			wantServers: []string{"a", "b"},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				p := settledPrimary()
+				p := settledPrimary() // the server "a"
 				e := p.open(t)
 				h := acquire(t, p.lock(e, "x"))
-				e.cfg.Failover.Connected("a")
+				e.cfg.Failover.Connected("a") // A new connection to the same server ends nothing.
 				time.Sleep(time.Second)
-				wantSame(t, "the hold before", h.Err(), nil)
-				c.change(p, e.cfg.Failover)
-				wantSame(t, "lost in time", lostAfter(t, h, time.Now()) <= c.within, true)
-				wantSame(t, "the cause", errors.Is(h.Err(), c.cause), true)
+				wantSame(t, "the error of the hold before the change", h.Err(), nil)
+
+				c.change(p, e)
+				wantLostWithin(t, h, c.wantWithin)
+				wantError(t, "the cause of the loss", h.Err(), c.wantCause)
+
 				lost := time.Now()
 				acquire(t, p.lock(e, "x"))
-				wantSame(t, "the pause", time.Since(lost).Round(time.Millisecond), testPause)
-				wantSame(t, "servers kept", slices.Equal(slices.Compact(p.left), slices.Compact([]string{"a", p.server})), true)
+				paused := time.Since(lost).Round(time.Millisecond) // The marker's time has only microseconds.
+				wantSame(t, "the wait of the next acquire", paused, testPause)
+				wantSame(t, "the servers", fmt.Sprint(slices.Compact(p.left)), fmt.Sprint(c.wantServers))
 			})
 		})
 	}
 }
 
-// The server may grant or refuse an attempt that began before the failover. Neither counts.
+// With the option Failover, a failover happens while the request of a TryAcquire is in flight. Whether the old server
+// grants the lock or finds it held, its reply does not count: the call waits for the pause of grants that follows
+// a failover, and asks again.
 func TestAReplyFromAnotherEpochDoesNotCount(t *testing.T) {
-	for _, reply := range []error{nil, core.ErrNotAcquired} {
+	var granted error // nil: the fake server goes on to grant the lock
+	for _, oldServersReply := range []error{granted, core.ErrNotAcquired} {
 		synctest.Test(t, func(t *testing.T) {
 			p := settledPrimary()
 			e := p.open(t)
-			var once sync.Once
+			var firstRequest sync.Once
 			p.onClaim = func(context.Context) (err error) {
-				once.Do(func() {
-					p.with(func() { p.server = "b" })
-					e.cfg.Failover.Connected("b")
-					err = reply
+				firstRequest.Do(func() {
+					p.moveTo("b", e)
+					err = oldServersReply
 				})
 				return err
 			}
+
 			start := time.Now()
 			_, err := p.lock(e, "x").TryAcquire(t.Context())
-			wantSame(t, "the try", err, nil)
-			wantSame(t, "after the pause", time.Since(start) >= testPause, true)
+			wantSame(t, "the error of TryAcquire", err, nil)
+			if took := time.Since(start); took < testPause {
+				t.Errorf("TryAcquire took %v, want at least the pause of %v", took, testPause)
+			}
 		})
 	}
 }
 
+// Waiters have found a lock held, and then a failover pauses all grants. Those whose time runs out in the pause
+// report the pause, and not the holder, whose hold the failover may have ended. A waiter that outlasts the pause and
+// finds the lock held again reports the holder.
 func TestAWaitThatEndsInThePauseNamesNoHolder(t *testing.T) {
+	// The failover is noticed within checkInterval (3 s), and the pause then lasts for testPause (20 s).
+	endInThePause := []time.Duration{
+		10 * time.Second, // the first waiter of the process, which asks the server
+		8 * time.Second,  // gives up while it is queued behind the first
+		12 * time.Second, // gets its turn in the pause
+	}
+	const outlastsThePause = time.Minute
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
-		acquire(t, p.lock(p.engine(t, nil), "x")).Done()
+		withoutFailover := p.engine(t, nil) // So this process keeps the lock throughout.
+		holdUntilCleanup(t, p.lock(withoutFailover, "x"))
 		l := p.lock(p.open(t), "x")
-		errs := make(chan error)
-		for _, limit := range []int{10, 8, 12, 60} {
-			go func() {
-				_, err := core.Within(l, time.Duration(limit)*time.Second).Acquire(t.Context())
-				errs <- err
-			}()
-			synctest.Wait()
+		var impatient []<-chan error
+		for _, limit := range endInThePause {
+			impatient = append(impatient, startAcquire(t.Context(), core.Within(l, limit)))
 		}
-		p.with(func() { p.server = "b" })
-		for range 3 {
-			wantPaused(t, <-errs)
+		patient := startAcquire(t.Context(), core.Within(l, outlastsThePause))
+
+		p.failOverTo("b")
+		for _, result := range impatient {
+			wantPaused(t, <-result)
 		}
-		wantSame(t, "held after the pause", errors.Is(<-errs, core.ErrNotAcquired), true)
+		wantError(t, "the waiter that outlasts the pause", <-patient, core.ErrNotAcquired)
 	})
 }
 
+// With the option Failover, an acquire needs a successful check of the primary. If the check's login is refused,
+// Verify and Acquire fail. In an outage only TryAcquire fails, while Acquire waits and repeats the check at a
+// moderate rate.
 func TestAcquiresWhileChecksFail(t *testing.T) {
+	const (
+		outage       = time.Minute
+		longestRetry = 2 * time.Second // between failed checks, see NewFailover; jitter takes off up to a half
+		fewestChecks = int(outage / longestRetry)
+		mostChecks   = int(outage/(longestRetry/2)) + 10 // and the checks of the earlier calls, and the first, faster retries
+	)
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
 		e := p.open(t)
 		l := p.lock(e, "x")
-		p.err = errclass.New(core.Denied, errDown, "")
-		wantSame(t, "Verify reports a mistake", core.IsMistake(e.cfg.Failover.Verify(t.Context())), true)
+
+		// The server refuses the login.
+		p.failChecks(errclass.New(core.Denied, errDown, ""))
+		wantSame(t, "Verify reports the refused login", core.IsMistake(e.cfg.Failover.Verify(t.Context())), true)
 		_, err := l.Acquire(t.Context())
-		wantSame(t, "a mistake ends the first contact", core.IsMistake(err), true)
+		wantSame(t, "Acquire reports the refused login", core.IsMistake(err), true)
 
-		p.with(func() { p.err = errclass.New(core.Unreachable, errDown, "") })
+		// The server is unreachable.
+		p.failChecks(errclass.New(core.Unreachable, errDown, ""))
 		_, err = l.TryAcquire(t.Context())
-		wantSame(t, "a try", core.Explain(err).Class, core.Unreachable)
-		wantSame(t, "Verify in an outage", e.cfg.Failover.Verify(t.Context()), nil)
+		wantSame(t, "the class of TryAcquire's error", core.Explain(err).Class, core.Unreachable)
+		wantSame(t, "the error of Verify in an outage", e.cfg.Failover.Verify(t.Context()), nil)
 
-		time.AfterFunc(time.Minute, func() { p.with(func() { p.err = nil }) })
+		// Acquire waits until the server is back.
+		time.AfterFunc(outage, func() { p.failChecks(nil) })
 		acquire(t, l)
-		if n := p.readCount(); n < 30 || n > 70 {
-			t.Fatalf("%d checks in an outage of a minute", n)
+		if n := p.checkCount(); n < fewestChecks || n > mostChecks {
+			t.Fatalf("%d checks with an outage of %v, want %d to %d", n, outage, fewestChecks, mostChecks)
 		}
 	})
 }
 
+// TryAcquire waits for the pause of grants that follows a failover, but for no more than two pauses in all. If each
+// pause is cut short by another failover, the call fails with the error of the pause.
 func TestATryGivesUpOnAnAddressThatKeepsMoving(t *testing.T) {
+	const (
+		interval  = testPause / 2
+		failovers = 10 // They go on for five pauses, after which a call that was still waiting would succeed.
+	)
 	synctest.Test(t, func(t *testing.T) {
-		p := &fakePrimary{server: "a"}
-		for i := range 10 {
-			defer time.AfterFunc(time.Duration(i+1)*10*time.Second, func() { p.with(func() { p.server += "x" }) }).Stop()
+		p := newlyPromotedPrimary()
+		for i := 1; i <= failovers; i++ {
+			timer := time.AfterFunc(time.Duration(i)*interval, func() { p.failOverTo(fmt.Sprint("server ", i)) })
+			defer timer.Stop()
 		}
 		_, err := p.lock(p.open(t), "x").TryAcquire(t.Context())
 		wantPaused(t, err)
 	})
 }
 
+// Grants pause until the failover marker on the server is testPause old. If the server's clock is set back by a day,
+// the marker lies in the future, and the next check gives it the present time. So new processes wait for one pause
+// and not for a day, and existing holds continue.
 func TestAClockThatIsSetBackCostsOnePauseAndNoHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
-		h := acquire(t, p.lock(p.open(t), "x"))
-		p.with(func() { p.offset = -24 * time.Hour })
+		existing := acquire(t, p.lock(p.open(t), "x"))
+		p.with(func() { p.offset = -24 * time.Hour }) // of the server's clock
 		time.Sleep(checkInterval + testPause)
+
 		start := time.Now()
 		acquire(t, p.lock(p.open(t), "y"))
 		wantSame(t, "the wait of a new process", time.Since(start), 0)
-		wantSame(t, "the hold", h.Err(), nil)
+		wantSame(t, "the error of the existing hold", existing.Err(), nil)
 	})
 }
 
+// Opening a provider (Verify) and a health check (Check) do not write the failover marker, because that would start
+// the pause of grants before the first acquire. Check reports the pause that is still to come as a fact.
 func TestVerifyAndCheckOnlyRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &fakePrimary{server: "a"}
-		e := p.open(t)
-		wantSame(t, "Verify", e.cfg.Failover.Verify(t.Context()), nil)
-		for _, stored := range []string{"", marker{"replicated", 1, "former"}.String()} {
+		p := newlyPromotedPrimary()
+		failover := p.open(t).cfg.Failover
+		wantSame(t, "the error of Verify", failover.Verify(t.Context()), nil)
+
+		// The server has no marker, or only the replicated one of the former primary.
+		replicated := marker{epoch: "replicated", since: 1, server: "former"}
+		for _, stored := range []string{"", replicated.String()} {
 			p.with(func() { p.marker = stored })
 			var r core.Report
-			paused, err := e.cfg.Failover.Check(t.Context(), &r)
-			wantSame(t, "Check", err, nil)
-			wantSame(t, "paused", paused, true)
+			wouldWait, err := failover.Check(t.Context(), &r)
+			wantSame(t, "the error of Check", err, nil)
+			wantSame(t, "an acquire would wait", wouldWait, true)
 			wantSame(t, "warnings", len(r.Warnings), 0)
-			wantSame(t, "the fact", r.Facts["grants"], "begin 20s after the first acquire on this server")
+			wantSame(t, "the fact", r.Facts["grants"], fmt.Sprintf("begin %v after the first acquire on this server", testPause))
 		}
-		time.Sleep(testPause)
+
+		time.Sleep(testPause) // Nothing is written in the background either.
 		wantSame(t, "markers written", p.marks, 0)
-		wantSame(t, "the check of an acquire", checkNow(t, e), nil)
-		for _, want := range []bool{true, false} {
+	})
+}
+
+// A health check (Check) warns while grants are paused after a failover, and no longer afterwards. On a closed
+// provider it fails.
+func TestCheckWarnsOnlyDuringThePause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := newlyPromotedPrimary().open(t)
+		wantReport := func(when string, wantWarning bool) {
 			var r core.Report
-			paused, err := e.cfg.Failover.Check(t.Context(), &r)
-			wantSame(t, "Check", err, nil)
-			wantSame(t, "paused", paused, want)
-			wantSame(t, "warned", len(r.Warnings) > 0, want)
-			time.Sleep(testPause)
+			wouldWait, err := e.cfg.Failover.Check(t.Context(), &r)
+			wantSame(t, when+": the error of Check", err, nil)
+			wantSame(t, when+": an acquire would wait", wouldWait, wantWarning)
+			wantSame(t, when+": the report has a warning", len(r.Warnings) > 0, wantWarning)
 		}
+
+		wantSame(t, "the error of starting the pause", checkNow(t, e), nil) // as the first acquire does
+		wantReport("in the pause", true)
+		time.Sleep(testPause)
+		wantReport("after the pause", false)
+
 		e.Close()
 		_, err := e.cfg.Failover.Check(t.Context(), new(core.Report))
-		wantSame(t, "Check after Close", err, core.ErrClosed)
+		wantSame(t, "the error of Check after Close", err, core.ErrClosed)
 	})
 }
 
+// An Acquire that waits for the pause of grants after a failover returns ErrClosed as soon as its provider is closed.
 func TestCloseEndsAWaitForThePause(t *testing.T) {
+	const closeAfter = time.Second // early in testPause
 	synctest.Test(t, func(t *testing.T) {
-		p := &fakePrimary{server: "a"}
+		p := newlyPromotedPrimary()
 		e := p.open(t)
 		start := time.Now()
-		time.AfterFunc(time.Second, func() { e.Close() })
+		time.AfterFunc(closeAfter, func() { e.Close() })
 		_, err := p.lock(e, "x").Acquire(t.Context())
-		wantSame(t, "closed", errors.Is(err, core.ErrClosed), true)
-		wantSame(t, "the wait", time.Since(start), time.Second)
-	})
-}
-
-func TestTheFormatOfTheMarker(t *testing.T) {
-	const text = `1 abc 1700000000000000 "a b"`
-	m, stored := markerFor(Sighting{"a b", text + " later fields", time.UnixMicro(1700000000000007)})
-	wantSame(t, "stored", stored, true)
-	wantSame(t, "the text", m.String(), text)
-	wantSame(t, "the age", m.age(time.UnixMicro(1700000000000007)), 7*time.Microsecond)
-}
-
-// Whatever a server has, one write makes its marker valid, and a marker that had to be written is new.
-func FuzzMarker(f *testing.F) {
-	for _, text := range []string{"", "1", `1 x 5 "a"`, `1 x 5 "b"`, `2 x 5 "a"`, `1 x 9223372036854775807 "a"`, "\xff"} {
-		f.Add("a", text)
-	}
-	f.Fuzz(func(t *testing.T, server, text string) {
-		now := time.UnixMicro(1700000000000000)
-		m, stored := markerFor(Sighting{server, text, now})
-		wantSame(t, "stored or new", stored || m.age(now) == 0, true)
-		again, stored := markerFor(Sighting{server, m.String(), now})
-		wantSame(t, "stored", stored, true)
-		wantSame(t, "the marker", again, m)
+		wantError(t, "Acquire", err, core.ErrClosed)
+		wantSame(t, "the duration of Acquire", time.Since(start), closeAfter)
 	})
 }

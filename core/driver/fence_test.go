@@ -10,18 +10,18 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
-// A fakeFenceTable is the table of Fence, and what the last transaction has done.
+// A fakeFenceTable stands for the database table in which Fence stores the greatest token of each lock and resource.
 type fakeFenceTable struct {
 	tokens     map[string]string // by FenceRow.ID
-	onRaise    func() error      // its error fails the statement; or nil
-	raised     []FenceRow
-	rolledBack bool
+	onRaise    func() error      // unless nil, it replaces each statement, which fails with its error
+	raised     []FenceRow        // the rows that the last call of Fence has written
+	rolledBack bool              // the last call of Fence has rolled its transaction back
 }
 
 func newFenceTable() *fakeFenceTable { return &fakeFenceTable{tokens: map[string]string{}} }
 
-// expect calls Fence, whose error must match want. Only an error may roll the transaction back, and each must.
-func (db *fakeFenceTable) expect(t *testing.T, h core.Handle, resource string, want error) {
+// wantFence calls Fence, whose error must match want. Fence must roll the transaction back if, and only if, it fails.
+func (db *fakeFenceTable) wantFence(t *testing.T, h core.Handle, resource string, want error) {
 	t.Helper()
 	db.raised = nil
 	db.rolledBack = false
@@ -42,9 +42,12 @@ func (db *fakeFenceTable) raise(row FenceRow) (string, error) {
 }
 
 // An offsetHandle adds to the token, as a program does after a change of backend.
-type offsetHandle struct{ core.Handle }
+type offsetHandle struct {
+	core.Handle
+	offset uint64
+}
 
-func (h offsetHandle) Token() uint64       { return h.Handle.Token() + 990 }
+func (h offsetHandle) Token() uint64       { return h.Handle.Token() + h.offset }
 func (h offsetHandle) Unwrap() core.Handle { return h.Handle }
 
 // A handleGroup is a core.Composite of any handles.
@@ -57,146 +60,213 @@ func (handleGroup) Name() string             { return "group" }
 func (handleGroup) Err() error               { return nil }
 func (g handleGroup) Handles() []core.Handle { return g.members }
 
+// groupOf returns a handle of several locks, such as core.AcquireAll returns.
 func groupOf(members ...core.Handle) core.Handle { return handleGroup{members: members} }
 
-// holdWithToken returns a hold on a backend of its own.
+// holdWithToken returns a hold with that fencing token. Each is on a backend of its own, so that an earlier and
+// a later hold of one name can both seem valid.
 func holdWithToken(t *testing.T, name string, token uint64) core.Handle {
 	t.Helper()
-	f := &fakeBackend{last: token - 10}
+	f := &fakeBackend{last: token - fakeTokenStep}
 	return acquire(t, f.lock(f.engine(t, nil), name))
 }
 
+// The row that Fence writes is a stored format, which other releases read. It is all ASCII: the names are escaped
+// and cut, and the token is padded so that it sorts as text.
 func TestTheFormatOfAFenceRow(t *testing.T) {
 	db := newFenceTable()
 	h := holdWithToken(t, "é", 10)
-	db.expect(t, offsetHandle{h}, "ledger\n", nil)
+	var accepted error // no error
+	db.wantFence(t, offsetHandle{Handle: h, offset: 990}, "ledger\n", accepted)
 	wantSame(t, "the row", db.raised[0], FenceRow{
+		// The SHA-256 of "lock 2 éledger\n", where 2 is the length of the lock's name in bytes.
 		ID:       "676e00aafefb1c0ebca449914c6de553d77697f7582591ea93e59f65ace40d74",
 		Resource: `ledger\n`,
 		LockName: "\\u00e9",
-		Token:    "00000000000000001000",
+		Token:    "00000000000000001000", // the token plus the wrapper's offset, in 20 digits
 	})
-	db.expect(t, h, strings.Repeat("é", 1000), nil)
-	wantSame(t, "the length of a label", len(db.raised[0].Resource), 255)
+
+	const maxLabelBytes = 255 // see FenceRow.Resource
+	db.wantFence(t, h, strings.Repeat("é", 1000), accepted)
+	wantSame(t, "the stored length of a long resource", len(db.raised[0].Resource), maxLabelBytes)
 }
 
+// Once a later holder of a lock has fenced a resource, Fence refuses the earlier holder with ErrLost. Other
+// resources and other locks are not affected.
 func TestFenceRejectsOnlyAnEarlierHoldOfTheSameLockAndResource(t *testing.T) {
+	const lock, resource = "a", "bc"
+	var accepted error // no error
 	db := newFenceTable()
-	earlier := holdWithToken(t, "a", 99)
-	later := holdWithToken(t, "a", 100)
-	db.expect(t, earlier, "bc", nil)
-	db.expect(t, later, "bc", nil)
-	db.expect(t, earlier, "bc", core.ErrLost)
-	db.expect(t, later, "bc", nil)
-	db.expect(t, earlier, "other", nil)
-	db.expect(t, holdWithToken(t, "ab", 10), "c", nil)
+	earlier := holdWithToken(t, lock, 99) // As plain text, "99" would sort after "100".
+	later := holdWithToken(t, lock, 100)
+
+	db.wantFence(t, earlier, resource, accepted)
+	db.wantFence(t, later, resource, accepted)
+	db.wantFence(t, earlier, resource, core.ErrLost)
+	db.wantFence(t, later, resource, accepted)
+	db.wantFence(t, earlier, "other", accepted)
+
+	// Another lock with a smaller token has its own row, although "ab"+"c" is the same text as "a"+"bc".
+	db.wantFence(t, holdWithToken(t, "ab", 10), "c", accepted)
 }
 
+// Fence fails if the hold ends while its statement runs, even though the database has accepted the token.
 func TestFenceChecksTheHandleAfterItsStatements(t *testing.T) {
 	h := holdWithToken(t, "a", 10)
-	raise := func(row FenceRow) (string, error) { return row.Token, h.Release(t.Context()) }
-	if err := Fence(FenceTx{Raise: raise, Rollback: func() {}}, h, "ledger"); !errors.Is(err, core.ErrReleased) {
-		t.Errorf("Fence returned %v", err)
-	}
+	releaseAndAccept := func(row FenceRow) (stored string, err error) { return row.Token, h.Release(t.Context()) }
+	err := Fence(FenceTx{Raise: releaseAndAccept, Rollback: func() {}}, h, "ledger")
+	wantError(t, "Fence", err, core.ErrReleased)
 }
 
+// The error of a refused fence ends with the SQL that deletes the resource's rows, for an operator to copy.
+// Databases escape quotes differently, so a resource with a quote is looked up by the ID of its row.
 func TestARefusalEndsWithItsRemedy(t *testing.T) {
-	for resource, want := range map[string]string{"ledger": "resource = 'ledger'", "it's": "id = 'ab') AS refused)"} {
-		if err := refusedByFence(FenceRow{ID: "ab", Resource: resource}, "2"); !strings.HasSuffix(err.Error(), want) {
-			t.Errorf("the error is %v", err)
+	const rowID, storedToken = "ab", "2"
+	for resource, wantEnd := range map[string]string{
+		"ledger": "resource = 'ledger'",
+		"it's":   "id = '" + rowID + "') AS refused)",
+	} {
+		err := refusedByFence(FenceRow{ID: rowID, Resource: resource}, storedToken)
+		if !strings.HasSuffix(err.Error(), wantEnd) {
+			t.Errorf("the error is %q, want it to end with %q", err, wantEnd)
 		}
 	}
 }
 
+// PruneFences deletes rows that have not been used for a given time. The table has no time column, so one call marks
+// a row by setting its counter of commits to the time multiplied by fenceMarkUnit, and a later call deletes the row
+// if that mark is unchanged and old. Each row gets a statement of its own, and the first error ends the call.
 func TestPruneFencesChangesOneRowAtATime(t *testing.T) {
-	const now = 2_000_000_000
-	pages := map[string][]FenceUse{
-		"":   {{"01", fenceMarkUnit, now}, {"02", minFenceMark, now}, {"no hex", 1, now}, {"03", (now - 3600) * fenceMarkUnit, now}},
-		"03": {{"04", minFenceMark + 1, now}, {"05", (now - 3601) * fenceMarkUnit, now}},
-	}
-	var sent []string
-	var readErr, writeErr error
-	table := FenceTable{
-		Page: func(after string) ([]FenceUse, error) { return pages[after], readErr },
-		Exec: func(statement string) (int64, error) {
-			sent = append(sent, statement[:6]+statement[len(statement)-4:])
-			return 1, writeErr
+	const (
+		now  = 2_000_000_000 // the database's Unix time
+		hour = 3600
+	)
+	pagesAfterID := map[string][]FenceUse{
+		"": {
+			{ID: "01", Commits: fenceMarkUnit, Now: now},                // too small for a mark: gets one
+			{ID: "02", Commits: minFenceMark, Now: now},                 // the oldest possible mark: deleted
+			{ID: "no hex", Commits: 1, Now: now},                        // not a row of Fence: ignored
+			{ID: "03", Commits: (now - hour) * fenceMarkUnit, Now: now}, // marked just an hour ago: kept
+		},
+		"03": {
+			{ID: "04", Commits: minFenceMark + 1, Now: now},                 // used since its mark: gets a new one
+			{ID: "05", Commits: (now - hour - 1) * fenceMarkUnit, Now: now}, // marked over an hour ago: deleted
 		},
 	}
-	expect := func(age time.Duration, wantRemoved int, wantErr error, wantSent string) {
-		t.Helper()
-		sent = nil
-		if removed, err := PruneFences(table, age); removed != wantRemoved || !errors.Is(err, wantErr) || strings.Join(sent, " ") != wantSent {
-			t.Errorf("PruneFences returned %d, %v after %q", removed, err, sent)
+	for name, c := range map[string]struct {
+		olderThan         time.Duration
+		readErr, writeErr error
+		wantSent          []string // the verb and the row of each statement
+		wantRemoved       int
+		wantErr           error
+	}{
+		"success": {
+			olderThan:   time.Hour,
+			wantSent:    []string{"UPDATE '01'", "DELETE '02'", "UPDATE '04'", "DELETE '05'"},
+			wantRemoved: 2,
+		},
+		"an age below the minimum of an hour": {olderThan: time.Hour - 1, wantErr: core.ErrInvalid},
+		"a failed write":                      {olderThan: time.Hour, writeErr: errDown, wantSent: []string{"UPDATE '01'"}, wantErr: errDown},
+		"a failed read":                       {olderThan: time.Hour, readErr: errDown, wantErr: errDown},
+	} {
+		var sent []string
+		table := FenceTable{
+			Page: func(after string) ([]FenceUse, error) { return pagesAfterID[after], c.readErr },
+			Exec: func(statement string) (rows int64, err error) {
+				words := strings.Fields(statement)
+				sent = append(sent, words[0]+" "+words[len(words)-1])
+				return 1, c.writeErr
+			},
+		}
+		removed, err := PruneFences(table, c.olderThan)
+		if removed != c.wantRemoved || !errors.Is(err, c.wantErr) || !slices.Equal(sent, c.wantSent) {
+			t.Errorf("%s: got %d, %v after %q; want %d, %v after %q", name, removed, err, sent, c.wantRemoved, c.wantErr, c.wantSent)
 		}
 	}
-	expect(time.Hour, 2, nil, "UPDATE'01' DELETE'02' UPDATE'04' DELETE'05'")
-	expect(time.Hour-1, 0, core.ErrInvalid, "")
-	writeErr = errDown
-	expect(time.Hour, 0, errDown, "UPDATE'01'")
-	readErr = errDown
-	expect(time.Hour, 0, errDown, "")
 }
 
+// For a handle of several locks, Fence writes one row for each. It writes them in the same order whatever the order
+// of the locks is, so that two transactions cannot deadlock.
 func TestFenceLocksRowsInOneOrder(t *testing.T) {
 	db := newFenceTable()
 	a := holdWithToken(t, "a", 10)
 	b := holdWithToken(t, "b", 10)
-	db.expect(t, groupOf(a, b), "ledger", nil)
-	first := db.raised
-	db.expect(t, groupOf(b, a), "ledger", nil)
-	if len(first) != 2 || !slices.Equal(first, db.raised) {
-		t.Fatalf("rows %v, and then %v", first, db.raised)
+	var accepted error // no error
+	db.wantFence(t, groupOf(a, b), "ledger", accepted)
+	forward := db.raised
+	db.wantFence(t, groupOf(b, a), "ledger", accepted)
+	backward := db.raised
+	if len(forward) != 2 || !slices.Equal(forward, backward) {
+		t.Fatalf("rows %v, and then %v; want the same two rows in the same order", forward, backward)
 	}
 }
 
+// Fence refuses a handle or a resource that it cannot protect, before it sends any statement.
 func TestFenceRefusesBeforeItsFirstStatement(t *testing.T) {
-	h := holdWithToken(t, "a", 10)
+	valid := holdWithToken(t, "a", 10)
+	sameName := holdWithToken(t, "a", 20)
 	noToken := holdWithToken(t, "b", 0)
 	released := holdWithToken(t, "c", 10)
-	wantSame(t, "release", released.Release(t.Context()), nil)
+	wantSame(t, "the error of the release", released.Release(t.Context()), nil)
+
 	for name, c := range map[string]struct {
 		handle   core.Handle
 		resource string
 		want     error
 	}{
-		"no handle":                {nil, "ledger", core.ErrInvalid},
-		"no resource":              {h, "", core.ErrInvalid},
-		"no token":                 {noToken, "ledger", core.ErrInvalid},
-		"only an offset":           {offsetHandle{noToken}, "ledger", core.ErrInvalid},
-		"a member without a token": {groupOf(h, noToken), "ledger", core.ErrInvalid},
-		"no member":                {groupOf(), "ledger", core.ErrInvalid},
-		"one name twice":           {groupOf(h, holdWithToken(t, "a", 20)), "ledger", core.ErrInvalid},
-		"a wrapper without Unwrap": {struct{ core.Handle }{h}, "ledger", errors.ErrUnsupported},
-		"a released hold":          {released, "ledger", core.ErrReleased},
+		"no handle":                {handle: nil, resource: "ledger", want: core.ErrInvalid},
+		"no resource":              {handle: valid, resource: "", want: core.ErrInvalid},
+		"no token":                 {handle: noToken, resource: "ledger", want: core.ErrInvalid},
+		"an offset but no token":   {handle: offsetHandle{Handle: noToken, offset: 990}, resource: "ledger", want: core.ErrInvalid},
+		"a member without a token": {handle: groupOf(valid, noToken), resource: "ledger", want: core.ErrInvalid},
+		"no member":                {handle: groupOf(), resource: "ledger", want: core.ErrInvalid},
+		"one name twice":           {handle: groupOf(valid, sameName), resource: "ledger", want: core.ErrInvalid},
+		"a wrapper without Unwrap": {handle: struct{ core.Handle }{valid}, resource: "ledger", want: errors.ErrUnsupported},
+		"a released hold":          {handle: released, resource: "ledger", want: core.ErrReleased},
 	} {
 		t.Run(name, func(t *testing.T) {
 			db := newFenceTable()
-			db.expect(t, c.handle, c.resource, c.want)
+			db.wantFence(t, c.handle, c.resource, c.want)
 			wantSame(t, "statements", len(db.raised), 0)
 		})
 	}
 }
 
+// If its statement fails, Fence returns the database's error. If the hold has ended meanwhile, the error says that
+// too, because the end of a hold cancels the statements under it.
 func TestAFailedFenceNamesTheEndOfItsHold(t *testing.T) {
 	db := newFenceTable()
 	h := holdWithToken(t, "a", 10)
+
+	// The statement fails while the hold lasts.
 	db.onRaise = func() error { return errDown }
-	db.expect(t, h, "ledger", errDown)
-	db.onRaise = func() error { return errors.Join(h.Release(t.Context()), errDown) }
-	db.expect(t, h, "ledger", core.ErrReleased)
+	db.wantFence(t, h, "ledger", errDown)
+
+	// The hold ends during the statement, which then fails.
+	db.onRaise = func() error {
+		wantSame(t, "the error of the release", h.Release(t.Context()), nil)
+		return errDown
+	}
+	db.wantFence(t, h, "ledger", core.ErrReleased)
 }
 
+// A health check compares the greatest token in the fence table with the backend's next token. It warns only if the
+// table is ahead, as after a restore of the backend, because Fence would then refuse new holders.
 func TestCompareFence(t *testing.T) {
-	for token, ahead := range map[string]bool{"": false, "00000000000000000007": false, "00000000000000000008": true} {
+	const nextToken = 7
+	for name, c := range map[string]struct {
+		greatestStored string
+		wantFact       string // its beginning
+		wantWarning    bool
+	}{
+		"an empty table":  {greatestStored: "", wantFact: "no token"},
+		"the same token":  {greatestStored: "00000000000000000007", wantFact: "no token"},
+		"a greater token": {greatestStored: "00000000000000000008", wantFact: "distlock_fence is ahead", wantWarning: true},
+	} {
 		r := core.Report{Facts: map[string]string{}}
-		CompareFence(&r, FenceRow{Resource: "a", Token: token}, 7)
-		fact := "no token"
-		if ahead {
-			fact = "distlock_fence is ahead"
-		}
-		if warned := len(r.Warnings) > 0; warned != ahead || !strings.HasPrefix(r.Facts["fence"], fact) {
-			t.Errorf("with the token %q, the report is %+v", token, r)
+		CompareFence(&r, FenceRow{Resource: "a", Token: c.greatestStored}, nextToken)
+		if warned := len(r.Warnings) > 0; warned != c.wantWarning || !strings.HasPrefix(r.Facts["fence"], c.wantFact) {
+			t.Errorf("%s: the report is %+v; want the fact %q, and a warning: %t", name, r, c.wantFact, c.wantWarning)
 		}
 	}
 }

@@ -1,13 +1,14 @@
 package driver
 
 import (
-	"errors"
 	"testing"
 	"testing/synctest"
 
 	"github.com/distlock/distlock-go/core"
 )
 
+// AfterEnd calls a function with the reason when the hold ends, or at once if the hold has already ended.
+// A function whose registration was stopped is not called.
 func TestAfterEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{}
@@ -16,10 +17,10 @@ func TestAfterEnd(t *testing.T) {
 		h.AfterEnd(func(err error) { early = err })
 		stop := h.AfterEnd(func(error) { t.Error("a function was called after its stop") })
 		stop()
+
 		h.Release(t.Context())
 		h.AfterEnd(func(err error) { late = err })
-		if !errors.Is(early, core.ErrReleased) || !errors.Is(late, core.ErrReleased) {
-			t.Errorf("the function added before the end got %v, and that added after it %v", early, late)
-		}
+		wantError(t, "the function added before the release", early, core.ErrReleased)
+		wantError(t, "the function added after the release", late, core.ErrReleased)
 	})
 }

@@ -2,7 +2,6 @@ package driver
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -11,34 +10,31 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
-// runHandoffs makes n goroutines of one engine acquire a lock one after the other, each for
-// hold. It returns their tokens and the number of releases at the server.
-func runHandoffs(t *testing.T, bound Handoff, n int, hold time.Duration) ([]uint64, int) {
+// runHandoffs lets one goroutine take a lock, queues that many waiters of the same process behind it, and releases
+// the lock at once. Each waiter then holds the lock for holdTime, and the test fails if that hold is lost. The
+// results are the waiters' tokens and the number of releases that have reached the server.
+func runHandoffs(t *testing.T, limit Handoff, waiters int, holdTime time.Duration) (tokens []uint64, serverReleases int) {
 	t.Helper()
-	var tokens []uint64
 	f := &fakeBackend{}
-	e := f.engine(t, func(c *Config) { c.LocalHandoff = bound })
+	e := f.engine(t, func(c *Config) { c.LocalHandoff = limit })
 	first := acquire(t, f.lock(e, "a"))
-	done := make(chan struct{})
-	for range n {
-		go func() {
+	var all sync.WaitGroup
+	for range waiters {
+		all.Go(func() {
 			h := acquire(t, f.lock(e, "a"))
-			time.Sleep(hold)
+			time.Sleep(holdTime)
 			if err := h.Err(); err != nil {
-				t.Errorf("a hold that was handed off: %v", err)
+				t.Errorf("a hold that was handed off has ended: %v", err)
 			}
 			tokens = append(tokens, h.Token())
 			if err := h.Release(t.Context()); err != nil {
 				t.Errorf("Release: %v", err)
 			}
-			done <- struct{}{}
-		}()
+		})
 		synctest.Wait()
 	}
 	first.Release(t.Context())
-	for range n {
-		<-done
-	}
+	all.Wait()
 	synctest.Wait()
 	if f.held("a") {
 		t.Error("the lock is held at the end")
@@ -46,12 +42,20 @@ func runHandoffs(t *testing.T, bound Handoff, n int, hold time.Duration) ([]uint
 	return tokens, f.releases
 }
 
+// With LocalHandoff, a release passes the lock to the next waiter of the process without a request, at most Count
+// times in a row. Fencing tokens still grow from each hold to the next.
 func TestLocalHandoff(t *testing.T) {
+	const (
+		count         = 4
+		waiters       = 11
+		holdTime      = 0
+		holds         = waiters + 1             // and the first holder
+		holdsPerGrant = count + 1               // the server's grant, and its hand-offs
+		wantReleases  = holds/holdsPerGrant + 1 // one for each full run, and one for the rest
+	)
 	synctest.Test(t, func(t *testing.T) {
-		tokens, releases := runHandoffs(t, Handoff{Count: 4, For: time.Hour}, 11, 0)
-		if releases != 3 { // 12 holds, in chains of 5.
-			t.Errorf("the server was asked for %d releases, want one for each 5 holds", releases)
-		}
+		tokens, releases := runHandoffs(t, Handoff{Count: count, For: time.Hour}, waiters, holdTime)
+		wantSame(t, "releases at the server", releases, wantReleases)
 		for i := 1; i < len(tokens); i++ {
 			if tokens[i] <= tokens[i-1] {
 				t.Errorf("tokens do not grow: %v", tokens)
@@ -60,38 +64,60 @@ func TestLocalHandoff(t *testing.T) {
 	})
 }
 
+// With LocalHandoff, the waiters of a process pass a lock among themselves only until Handoff.For has passed since the
+// server's grant. The next release goes to the server, so that other processes get a chance.
 func TestLocalHandoffIsBoundedInTime(t *testing.T) {
+	const (
+		timeLimit    = 3 * time.Second
+		waiters      = 11
+		holdTime     = time.Second
+		wantReleases = int(waiters*holdTime/timeLimit) + 1 // after 3 s, 6 s and 9 s, and by the last waiter
+	)
 	synctest.Test(t, func(t *testing.T) {
-		_, releases := runHandoffs(t, Handoff{Count: 100, For: 3 * time.Second}, 11, time.Second)
-		if releases != 4 { // After 3 s, 6 s, 9 s and at the end, 11 s.
-			t.Errorf("the server was asked for %d releases, want one for each 3s", releases)
-		}
+		onlyTimeMatters := Handoff{Count: 100, For: timeLimit}
+		_, releases := runHandoffs(t, onlyTimeMatters, waiters, holdTime)
+		wantSame(t, "releases at the server", releases, wantReleases)
 	})
 }
 
+// Each hand-off within the process uses one of the fencing tokens that the server has reserved with its grant.
+// When none is left, the release goes to the server, even if the limits of LocalHandoff would allow more.
 func TestLocalHandoffEndsWithTheTokensInReserve(t *testing.T) {
+	const (
+		grants        = 2
+		holdsPerGrant = 1 + fakeSpareTokens
+		waiters       = grants*holdsPerGrant - 1 // all but the first holder
+		holdTime      = 0
+	)
 	synctest.Test(t, func(t *testing.T) {
-		if _, releases := runHandoffs(t, Handoff{Count: 100, For: time.Hour}, 11, 0); releases != 2 {
-			t.Errorf("the server was asked for %d releases, want 2: the fake gives 5 spare tokens", releases)
-		}
+		generous := Handoff{Count: 100, For: time.Hour}
+		_, releases := runHandoffs(t, generous, waiters, holdTime)
+		wantSame(t, "releases at the server", releases, grants)
 	})
 }
 
+// A hold that was handed off within the process has its lease renewed like any other, and so outlasts several leases.
 func TestLeaseIsRenewedAfterAHandoff(t *testing.T) {
+	const (
+		waiters  = fakeSpareTokens // So each waiter gets the lock by a hand-off.
+		holdTime = 3 * leaseDuration
+	)
 	synctest.Test(t, func(t *testing.T) {
-		runHandoffs(t, Handoff{Count: 100, For: time.Hour}, 5, 3*leaseDuration)
+		runHandoffs(t, Handoff{Count: 100, For: time.Hour}, waiters, holdTime) // It fails the test if a hold is lost.
 	})
 }
 
-// The successor of a hand-off has the lease when it wakes. Otherwise it could hand off the
-// object without the lease, to a hold that nobody renews and that never ends.
+// A waiter that is handed a lock within the process already owns the lease when its Acquire returns. Otherwise it
+// could pass the lock on without the lease, to a hold that nobody renews and that never ends. That would be a
+// race, so several goroutines hand the lock around many times.
 func TestSuccessorWakesWithTheLease(t *testing.T) {
+	const goroutines, holdsEach = 4, 2000
 	f := &fakeBackend{}
-	e := f.engine(t, func(c *Config) { c.LocalHandoff = Handoff{Count: 1 << 20, For: time.Hour} })
+	e := f.engine(t, func(c *Config) { c.LocalHandoff = Handoff{Count: goroutines * holdsEach, For: time.Hour} })
 	var all sync.WaitGroup
-	for range 4 {
+	for range goroutines {
 		all.Go(func() {
-			for range 2000 {
+			for range holdsEach {
 				h, err := f.lock(e, "a").Acquire(t.Context())
 				if err != nil {
 					t.Errorf("Acquire: %v", err)
@@ -101,13 +127,11 @@ func TestSuccessorWakesWithTheLease(t *testing.T) {
 				inner.mu.Lock()
 				hasLease := inner.lease != nil
 				inner.mu.Unlock()
-				if !hasLease {
-					t.Error("a hold began without its lease")
-				}
 				if err := h.Release(t.Context()); err != nil {
 					t.Errorf("Release: %v", err)
 				}
 				if !hasLease {
+					t.Error("a hold began without its lease")
 					return
 				}
 			}
@@ -116,78 +140,79 @@ func TestSuccessorWakesWithTheLease(t *testing.T) {
 	all.Wait()
 }
 
-// A plainClaimer has no leases.
-type plainClaimer struct{ fakeClaimer }
+// A leaselessClaimer makes claims that have no lease.
+type leaselessClaimer struct{ fakeClaimer }
 
-func (c plainClaimer) Claim(ctx context.Context) (Claim, error) {
+func (c leaselessClaimer) Claim(ctx context.Context) (Claim, error) {
 	claim, err := c.fakeClaimer.Claim(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return plainClaim{claim.(*fakeClaim)}, nil
+	return leaselessClaim{claim.(*fakeClaim)}, nil
 }
 
-type plainClaim struct{ inner *fakeClaim }
+// A leaselessClaim hides the Lease method of a fakeClaim.
+type leaselessClaim struct{ inner *fakeClaim }
 
-func (c plainClaim) Token() uint64                     { return c.inner.Token() }
-func (c plainClaim) Release(ctx context.Context) error { return c.inner.Release(ctx) }
-func (c plainClaim) Succeed() (Claim, bool) {
+func (c leaselessClaim) Token() uint64                     { return c.inner.Token() }
+func (c leaselessClaim) Release(ctx context.Context) error { return c.inner.Release(ctx) }
+func (c leaselessClaim) Succeed() (Claim, bool) {
 	next, ok := c.inner.Succeed()
 	if !ok {
 		return nil, false
 	}
-	return plainClaim{next.(*fakeClaim)}, true
+	return leaselessClaim{next.(*fakeClaim)}, true
 }
 
+// LocalHandoff also works on a backend whose claims have no lease: the waiter gets the next token, and the
+// server sees no release.
 func TestLocalHandoffWithoutLeases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{}
 		e := f.engine(t, func(c *Config) { c.LocalHandoff = Handoff{Count: 10, For: time.Hour} })
-		l := e.NewLock("a", plainClaimer{fakeClaimer{f, "a"}})
-		h := acquire(t, l)
-		next := make(chan core.Handle)
-		go func() { next <- acquire(t, l) }()
+		l := e.NewLock("a", leaselessClaimer{fakeClaimer{f, "a"}})
+		holder := acquire(t, l)
+		granted := make(chan core.Handle)
+		go func() { granted <- acquire(t, l) }()
 		synctest.Wait()
-		if err := h.Release(t.Context()); err != nil {
-			t.Errorf("Release: %v", err)
-		}
-		successor := <-next
-		if successor.Token() != h.Token()+1 || f.releases != 0 {
-			t.Errorf("token %d after %d, and %d releases at the server", successor.Token(), h.Token(), f.releases)
-		}
-		if err := successor.Release(t.Context()); err != nil {
-			t.Errorf("Release: %v", err)
-		}
+
+		wantSame(t, "the error of the holder's release", holder.Release(t.Context()), nil)
+		successor := <-granted
+		wantSame(t, "the successor's token", successor.Token(), holder.Token()+1)
+		wantSame(t, "releases at the server", f.releases, 0)
+		wantSame(t, "the error of the successor's release", successor.Release(t.Context()), nil)
 	})
 }
 
+// LocalHandoff is off by default. Every release then goes to the server, even if the same process has waiters.
 func TestWithoutLocalHandoffTheServerDecides(t *testing.T) {
+	const waiters, holdTime = 5, 0
 	synctest.Test(t, func(t *testing.T) {
-		if _, releases := runHandoffs(t, Handoff{}, 5, 0); releases != 6 {
-			t.Errorf("%d of 6 holds were released at the server", releases)
-		}
+		_, releases := runHandoffs(t, Handoff{}, waiters, holdTime)
+		wantSame(t, "releases at the server", releases, waiters+1) // and the first holder
 	})
 }
 
 var _ core.Identified = (*rwlock)(nil)
 
+// After a hand-off within the process, a loss that the backend reports reaches the new holder.
 func TestHoldCanBeLostAfterAHandoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{}
 		e := f.engine(t, func(c *Config) { c.LocalHandoff = Handoff{Count: 10, For: time.Hour} })
-		h := acquire(t, f.lock(e, "a"))
-		next := make(chan core.Handle)
-		go func() { next <- acquire(t, f.lock(e, "a")) }()
+		holder := acquire(t, f.lock(e, "a"))
+		granted := make(chan core.Handle)
+		go func() { granted <- acquire(t, f.lock(e, "a")) }()
 		synctest.Wait()
-		h.Release(t.Context())
-		successor := <-next
+		holder.Release(t.Context())
+		successor := <-granted
+
+		// The backend reports the loss, as after a broken connection.
 		f.mu.Lock()
-		lost := f.owners["a"].lost
+		reportLoss := f.owners["a"].lost
 		f.mu.Unlock()
-		lost(errDown)
-		if err := successor.Err(); !errors.Is(err, errDown) {
-			t.Errorf("Err is %v, want the loss that the backend reported", err)
-		}
+		reportLoss(errDown)
+		wantError(t, "Err of the successor", successor.Err(), errDown)
 	})
 }
 
@@ -202,27 +227,30 @@ func (c hookedClaim) Succeed() (Claim, bool) {
 	return c.fakeClaim.Succeed()
 }
 
+// A waiter gives up just as the holder hands it the lock within the process. The lock is then released at the
+// server, and its lease is no longer renewed.
 func TestHandoffToACancelledWaiterIsReleased(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{}
 		e := f.engine(t, func(c *Config) { c.LocalHandoff = Handoff{Count: 10, For: time.Hour} })
-		h := acquire(t, f.lock(e, "a"))
-		ctx, cancel := context.WithCancel(t.Context())
-		failed := make(chan error, 1)
-		go func() { _, err := f.lock(e, "a").Acquire(ctx); failed <- err }()
-		synctest.Wait()
-		inner := h.(*handle).hold
-		inner.claim = hookedClaim{inner.claim.(*fakeClaim), func() { cancel(); synctest.Wait() }}
-		if err := h.Release(t.Context()); err != nil {
-			t.Errorf("Release: %v", err)
-		}
-		if err := <-failed; !errors.Is(err, context.Canceled) || f.held("a") {
-			t.Errorf("the waiter got %v, and the lock is held: %v", err, f.held("a"))
-		}
-		start := time.Now()
+		holder := acquire(t, f.lock(e, "a"))
+		ctx, cancelWaiter := context.WithCancel(t.Context())
+		waiter := startAcquire(ctx, f.lock(e, "a"))
+
+		// The hook runs after the release has chosen the waiter, and before the waiter gets the lock.
+		inner := holder.(*handle).hold
+		inner.claim = hookedClaim{fakeClaim: inner.claim.(*fakeClaim), before: func() {
+			cancelWaiter()
+			synctest.Wait()
+		}}
+		wantSame(t, "the error of the release", holder.Release(t.Context()), nil)
+		wantError(t, "the waiter", <-waiter, context.Canceled)
+		wantSame(t, "held at the server", f.held("a"), false)
+
+		released := time.Now()
 		time.Sleep(leaseDuration)
-		if at := f.renewals(start); len(at) > 0 {
-			t.Errorf("the lease was still renewed at %v", at)
+		if at := f.renewals(released); len(at) > 0 {
+			t.Errorf("the lease was renewed at %v, want no renewal", at)
 		}
 	})
 }

@@ -11,10 +11,12 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
-// A chainingClaimer makes Chained claims. Their ReleaseAndClaim takes a second.
+// In a hand-over, one request releases a lock and claims it for the next waiter of the same process; see Chained.
+
+// A chainingClaimer makes Chained claims whose hand-over takes a second, so that a test can act meanwhile.
 type chainingClaimer struct {
 	fakeClaimer
-	calls *int
+	calls *int // counts the hand-overs
 }
 
 type chainedClaim struct {
@@ -41,133 +43,147 @@ func (c chainedClaim) ReleaseAndClaim(ctx context.Context, next Claimer) (Claim,
 	return claim, err
 }
 
-// A handover is a holder and two waiters of one lock with Chained claims.
-type handover struct {
-	f       *fakeBackend
-	e       *Engine
-	calls   int
-	holder  core.Handle
-	cancel  context.CancelFunc // of the first waiter
-	waiters [2]chan core.Handle
+// A handoverTest is a holder and two waiters of one process, on a backend whose hand-overs take a second.
+type handoverTest struct {
+	backend   *fakeBackend
+	engine    *Engine
+	handovers int // requests that have both released and claimed
+	holder    core.Handle
+
+	first, second chan core.Handle // the result of each waiter: its handle, or nil after an error
+	cancelFirst   context.CancelFunc
 }
 
-func newHandover(t *testing.T) *handover {
+// newHolderWithTwoWaiters takes the lock "a", and queues two waiters behind the holder.
+func newHolderWithTwoWaiters(t *testing.T) *handoverTest {
 	t.Helper()
-	s := &handover{f: &fakeBackend{}}
-	s.e = s.f.engine(t, nil)
-	lock := s.e.NewLock("a", chainingClaimer{fakeClaimer{s.f, "a"}, &s.calls})
+	s := &handoverTest{backend: &fakeBackend{}}
+	s.engine = s.backend.engine(t, nil)
+	lock := s.engine.NewLock("a", chainingClaimer{fakeClaimer{s.backend, "a"}, &s.handovers})
 	s.holder = acquire(t, lock)
-	first, cancel := context.WithCancel(t.Context())
-	s.cancel = cancel
-	for i, ctx := range []context.Context{first, t.Context()} {
-		s.waiters[i] = make(chan core.Handle, 1)
+	startWaiter := func(ctx context.Context) chan core.Handle {
+		result := make(chan core.Handle, 1)
 		go func() {
 			h, _ := lock.Acquire(ctx)
-			s.waiters[i] <- h
+			result <- h
 		}()
 		synctest.Wait()
+		return result
 	}
+	firstCtx, cancel := context.WithCancel(t.Context())
+	s.cancelFirst = cancel
+	s.first = startWaiter(firstCtx)
+	s.second = startWaiter(t.Context())
 	return s
 }
 
-// served checks that the waiters from the given one on get the lock in order, and leave it free.
-func (ha *handover) served(t *testing.T, from int) {
+// wantServedInOrder checks that the waiters get the lock in order and with growing tokens. It releases each hold,
+// after which the lock must be free.
+func (s *handoverTest) wantServedInOrder(t *testing.T, waiters ...chan core.Handle) {
 	t.Helper()
-	last := ha.holder.Token()
-	for _, waiter := range ha.waiters[from:] {
+	last := s.holder.Token()
+	for _, waiter := range waiters {
 		h := <-waiter
-		if h == nil || h.Token() <= last || !ha.f.held("a") {
-			t.Fatalf("after token %d a waiter got %v; held at the server: %v", last, h, ha.f.held("a"))
+		if h == nil || h.Token() <= last || !s.backend.held("a") {
+			t.Fatalf("a waiter got %v, held at the server: %t; want a hold with a token above %d", h, s.backend.held("a"), last)
 		}
 		last = h.Token()
 		if err := h.Release(t.Context()); err != nil {
-			t.Error(err)
+			t.Errorf("Release: %v", err)
 		}
 	}
-	if ha.f.held("a") {
+	if s.backend.held("a") {
 		t.Error("the lock is held at the end")
 	}
 }
 
+// On a backend that can do so, one request releases the lock and claims it for the next waiter of the process,
+// which saves a round trip. The last release has no waiter, and is a plain one.
 func TestReleaseClaimsForTheNextWaiter(t *testing.T) {
+	const waiters = 2
 	synctest.Test(t, func(t *testing.T) {
-		s := newHandover(t)
-		if err := s.holder.Release(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		s.served(t, 0)
-		if s.calls != 2 || s.f.releases != 3 {
-			t.Errorf("%d of %d releases carried a claim, want 2 of 3", s.calls, s.f.releases)
-		}
+		s := newHolderWithTwoWaiters(t)
+		wantSame(t, "the error of the release", s.holder.Release(t.Context()), nil)
+		s.wantServedInOrder(t, s.first, s.second)
+		wantSame(t, "releases that also claimed", s.handovers, waiters)
+		wantSame(t, "all releases", s.backend.releases, waiters+1) // and the first holder
 	})
 }
 
+// A waiter gives up while the holder's release, which also claims the lock for that waiter, is in flight. The waiter
+// returns at once. The engine releases the unused claim, with a retry if necessary, so the next waiter need not
+// wait for its lease to expire.
 func TestClaimForACancelledWaiterIsReleased(t *testing.T) {
-	for _, failures := range []int{0, 1} {
+	const releaseOfUnusedClaim = 2 // The holder's release is the first.
+	for _, resultOfThatRelease := range []error{nil, errDown} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newHandover(t)
-			s.f.onRelease = func(context.Context) error {
-				if s.f.releases == 2 && failures > 0 {
-					return errDown
+			s := newHolderWithTwoWaiters(t)
+			s.backend.onRelease = func(context.Context) error {
+				if s.backend.releases == releaseOfUnusedClaim {
+					return resultOfThatRelease
 				}
 				return nil
 			}
 			start := time.Now()
 			go s.holder.Release(t.Context())
-			synctest.Wait()
-			s.cancel()
-			if h := <-s.waiters[0]; h != nil || time.Since(start) != 0 {
-				t.Fatalf("the cancelled waiter got %v after %v", h, time.Since(start))
-			}
-			s.served(t, 1)
-			if time.Since(start) >= leaseDuration {
-				t.Error("the next waiter had to wait for the lease of the unused claim")
+			synctest.Wait() // The request is in flight, for a second.
+
+			s.cancelFirst()
+			wantSame(t, "the handle of the cancelled waiter", <-s.first, nil)
+			wantSame(t, "the time until the cancelled waiter returns", time.Since(start), 0)
+
+			s.wantServedInOrder(t, s.second)
+			if took := time.Since(start); took >= leaseDuration {
+				t.Errorf("the next waiter was served after %v, want less than the lease of %v", took, leaseDuration)
 			}
 		})
 	}
 }
 
+// The provider is closed while a release that also claims the lock for the next waiter is in flight. Close releases
+// that new claim too.
 func TestCloseDuringAHandoverLeavesNoClaim(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newHandover(t)
+		s := newHolderWithTwoWaiters(t)
 		go s.holder.Release(t.Context())
-		synctest.Wait()
-		s.e.Close()
-		if s.f.held("a") {
-			t.Error("the lock is held after Close")
-		}
+		synctest.Wait() // The request is in flight, for a second.
+
+		s.engine.Close()
+		wantSame(t, "held at the server after Close", s.backend.held("a"), false)
 	})
 }
 
+// If the request that releases a lock and claims it for the next waiter fails, Release returns the error of the
+// release. The waiters still get the lock, in order.
 func TestHandoverReportsTheErrorOfTheRelease(t *testing.T) {
-	for _, want := range []error{core.ErrLost, errDown} {
+	for _, failure := range []error{core.ErrLost, errDown} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newHandover(t)
-			s.f.onRelease = func(context.Context) error {
-				if s.f.releases > 1 {
+			s := newHolderWithTwoWaiters(t)
+			s.backend.onRelease = func(context.Context) error {
+				if s.backend.releases > 1 { // Only the first release fails.
 					return nil
 				}
-				if errors.Is(want, core.ErrLost) {
-					clear(s.f.owners)
+				if errors.Is(failure, core.ErrLost) {
+					clear(s.backend.owners) // The server no longer has the hold.
 				}
-				return want
+				return failure
 			}
-			if err := s.holder.Release(t.Context()); !errors.Is(err, want) {
-				t.Errorf("Release returned %v, want %v", err, want)
-			}
-			s.served(t, 0)
+
+			wantError(t, "Release", s.holder.Release(t.Context()), failure)
+			s.wantServedInOrder(t, s.first, s.second)
 		})
 	}
 }
 
-// A busyLock is a lock with Chained claims, whose requests take no time.
+// A busyLock is the lock "a" of a process that always has a holder and often a waiter. Its hand-overs take no time.
 type busyLock struct {
 	core.Lock
-	f      *fakeBackend
-	e      *Engine
-	holder core.Handle
+	backend *fakeBackend
+	engine  *Engine
+	holder  core.Handle // the latest one
 }
 
+// An instantClaimer makes Chained claims whose hand-over takes no time.
 type instantClaimer struct{ fakeClaimer }
 
 type instantClaim struct{ Claim }
@@ -187,17 +203,18 @@ func (c instantClaim) ReleaseAndClaim(ctx context.Context, next Claimer) (Claim,
 	return next.Claim(ctx)
 }
 
+// newBusyLock returns a lock that has a holder.
 func newBusyLock(t *testing.T) *busyLock {
 	t.Helper()
-	b := &busyLock{f: &fakeBackend{}}
-	b.e = b.f.engine(t, nil)
-	b.Lock = b.e.NewLock("a", instantClaimer{fakeClaimer{b.f, "a"}})
+	b := &busyLock{backend: &fakeBackend{}}
+	b.engine = b.backend.engine(t, nil)
+	b.Lock = b.engine.NewLock("a", instantClaimer{fakeClaimer{b.backend, "a"}})
 	b.holder = acquire(t, b)
 	return b
 }
 
-// enqueue adds a waiter. The function waits for its result, and makes it the holder.
-func (b *busyLock) enqueue(ctx context.Context) func() error {
+// addWaiter queues an Acquire. The returned function waits for its result, and makes its handle b.holder.
+func (b *busyLock) addWaiter(ctx context.Context) (await func() error) {
 	result := make(chan error, 1)
 	var h core.Handle
 	go func() {
@@ -213,147 +230,182 @@ func (b *busyLock) enqueue(ctx context.Context) func() error {
 	}
 }
 
-// pass releases the lock to a new waiter n times, and returns for how long it was free.
-func (b *busyLock) pass(t *testing.T, n int) time.Duration {
+// passOn releases the lock to a new waiter n times, and returns for how long the lock was free in all.
+func (b *busyLock) passOn(t *testing.T, n int) (freeFor time.Duration) {
 	t.Helper()
-	start := time.Now()
 	for range n {
-		granted, before := b.enqueue(t.Context()), time.Now()
-		if err := b.holder.Release(t.Context()); err != nil || time.Since(before) != 0 {
-			t.Fatalf("Release returned %v after %v", err, time.Since(before))
-		}
+		await := b.addWaiter(t.Context())
+		start := time.Now()
+		wantSame(t, "the error of the release", b.holder.Release(t.Context()), nil)
+		wantSame(t, "the duration of the release", time.Since(start), 0)
 		synctest.Wait()
-		free := !b.f.held("a")
-		if err := granted(); err != nil || free != (time.Since(before) > 0) {
-			t.Fatalf("the waiter got %v after %v; the lock was free: %v", err, time.Since(before), free)
+		wasFree := !b.backend.held("a")
+		wantSame(t, "the error of the waiter", await(), nil)
+		waited := time.Since(start)
+		if wasFree != (waited > 0) {
+			t.Fatalf("the waiter paused for %v, and the lock was free: %t; want it free just during a pause", waited, wasFree)
 		}
+		freeFor += waited
 	}
-	return time.Since(start)
+	return freeFor
 }
 
+// A process that passes a lock from waiter to waiter never leaves it free, so a process that polls would starve.
+// Once such a chain of hand-overs has both 8 links and an age of 100 ms, the next release therefore leaves the lock
+// free for 5 ms, and a new chain begins.
 func TestAChainEndsAfterItsCountAndItsTime(t *testing.T) {
-	for _, c := range []struct {
+	const (
+		maxCount = 8                      // chainCount
+		maxAge   = 100 * time.Millisecond // chainTime
+		pause    = 5 * time.Millisecond   // chainPause
+	)
+	for name, c := range map[string]struct {
 		count     int
-		age, free time.Duration
+		age       time.Duration
+		wantPause time.Duration
 	}{
-		{7, time.Second, 0},
-		{8, 100*time.Millisecond - 1, 0},
-		{50, 100*time.Millisecond - 1, 0},
-		{8, 100 * time.Millisecond, 5 * time.Millisecond},
-		{9, 100 * time.Millisecond, 5 * time.Millisecond},
+		"old, but too short":       {count: maxCount - 1, age: time.Second, wantPause: 0},
+		"long, but too young":      {count: maxCount, age: maxAge - 1, wantPause: 0},
+		"very long, but too young": {count: 50, age: maxAge - 1, wantPause: 0},
+		"just long and old enough": {count: maxCount, age: maxAge, wantPause: pause},
+		"longer, and old enough":   {count: maxCount + 1, age: maxAge, wantPause: pause},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newBusyLock(t)
-			time.Sleep(time.Second) // The first hold is no part of the chain.
-			// The second round shows that a new chain begins after the pause.
-			for range 2 {
-				early := b.pass(t, 1)
+			time.Sleep(time.Second) // The age counts from the first hand-over, so this time does not matter.
+			checkChain := func() {
+				// Make count hand-overs, spread over the age. passOn returns for how long the lock was free.
+				freeFor := b.passOn(t, 1)
 				time.Sleep(c.age / 2)
-				early += b.pass(t, c.count-1)
+				freeFor += b.passOn(t, c.count-1)
 				time.Sleep(c.age - c.age/2)
-				if free := b.pass(t, 1); early != 0 || free != c.free {
-					t.Errorf("%+v: the lock was free for %v, and for %v before", c, free, early)
-				}
-				if c.free == 0 {
-					break
-				}
+				wantSame(t, name+": the time free within the chain", freeFor, 0)
+
+				wantSame(t, name+": the time free at the next release", b.passOn(t, 1), c.wantPause)
+			}
+
+			checkChain()
+			if c.wantPause > 0 {
+				checkChain() // The new chain has the same limits.
 			}
 		})
 	}
 }
 
-// atEndOfChain returns a lock whose next release is a plain one.
+// atEndOfChain returns a lock that its process has handed over so often and for so long that the next release
+// leaves it free for chainPause.
 func atEndOfChain(t *testing.T) *busyLock {
 	t.Helper()
 	b := newBusyLock(t)
-	b.pass(t, chainCount)
+	b.passOn(t, chainCount)
 	time.Sleep(chainTime)
 	return b
 }
 
+// After a long chain of hand-overs within one process, a release leaves the lock free for chainPause. Another process
+// that polls can take the lock until the last moment of that pause. The waiters of the first process follow in order.
 func TestAPollerGetsInAtTheEndOfAChain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := atEndOfChain(t)
-		first, second := b.enqueue(t.Context()), b.enqueue(t.Context())
+		awaitFirst := b.addWaiter(t.Context())
+		awaitSecond := b.addWaiter(t.Context())
 		b.holder.Release(t.Context())
-		time.Sleep(chainPause - 1)
-		polled, err := b.f.lock(b.f.engine(t, nil), "a").TryAcquire(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+
+		time.Sleep(chainPause - time.Nanosecond)
+		otherProcess := b.backend.engine(t, nil)
+		poller, err := b.backend.lock(otherProcess, "a").TryAcquire(t.Context())
+		wantSame(t, "the error of the poller", err, nil)
 		time.Sleep(time.Second)
-		polled.Release(t.Context())
-		for _, granted := range []func() error{first, second} { // The waiters keep their order.
-			if err := granted(); err != nil || b.holder.Token() <= polled.Token() {
-				t.Fatalf("a waiter got %v, %v", b.holder, err)
+		poller.Release(t.Context())
+
+		for _, await := range []func() error{awaitFirst, awaitSecond} {
+			wantSame(t, "the error of a waiter", await(), nil) // The waiter is now b.holder.
+			if b.holder.Token() <= poller.Token() {
+				t.Fatalf("a waiter has the token %d, want more than the poller's %d", b.holder.Token(), poller.Token())
 			}
 			b.holder.Release(t.Context())
 		}
 	})
 }
 
+// After a long chain of hand-overs within one process, the next waiter pauses to give other processes a chance.
+// If its deadline passes in that pause, it fails as for a held lock, and the waiter behind it does not pause again.
 func TestThePauseOfAChainEndsWithItsWaiter(t *testing.T) {
+	const timeout = chainPause / 5
 	synctest.Test(t, func(t *testing.T) {
 		b := atEndOfChain(t)
-		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
 		defer cancel()
-		first, second, start := b.enqueue(ctx), b.enqueue(t.Context()), time.Now()
+		awaitFirst := b.addWaiter(ctx)
+		awaitSecond := b.addWaiter(t.Context())
+		start := time.Now()
 		b.holder.Release(t.Context())
-		if err := first(); !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, core.ErrNotAcquired) {
-			t.Errorf("the waiter with a deadline got %v", err)
-		}
-		if err := second(); err != nil || time.Since(start) != time.Millisecond {
-			t.Errorf("the next waiter got %v after %v", err, time.Since(start))
-		}
+
+		err := awaitFirst()
+		wantError(t, "the first waiter", err, context.DeadlineExceeded)
+		wantError(t, "the first waiter", err, core.ErrNotAcquired)
+		wantSame(t, "the error of the second waiter", awaitSecond(), nil)
+		wantSame(t, "the wait of the second waiter", time.Since(start), timeout)
 	})
 }
 
+// After a long chain of hand-overs within one process, the next waiter pauses to give other processes a chance.
+// Close ends that pause at once, and the waiter does not take the lock.
 func TestCloseEndsThePauseOfAChain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := atEndOfChain(t)
-		granted, start := b.enqueue(t.Context()), time.Now()
+		await := b.addWaiter(t.Context())
+		start := time.Now()
 		b.holder.Release(t.Context())
-		b.e.Close()
-		if err := granted(); !errors.Is(err, core.ErrClosed) || time.Since(start) != 0 || b.f.held("a") {
-			t.Errorf("the waiter got %v after %v; held at the server: %v", err, time.Since(start), b.f.held("a"))
-		}
+
+		b.engine.Close()
+		wantError(t, "the waiter", await(), core.ErrClosed)
+		wantSame(t, "the duration of the wait", time.Since(start), 0)
+		wantSame(t, "held at the server", b.backend.held("a"), false)
 	})
 }
 
+// After a long chain of hand-overs within one process, the next waiter usually pauses to give other processes a
+// chance. If the release finds the hold already lost, the waiter asks the server at once instead.
 func TestNoPauseFollowsAFailedRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := atEndOfChain(t)
-		granted, start := b.enqueue(t.Context()), time.Now()
-		clear(b.f.owners)
-		if err := b.holder.Release(t.Context()); !errors.Is(err, core.ErrLost) {
-			t.Errorf("Release returned %v", err)
-		}
-		if err := granted(); err != nil || time.Since(start) != 0 {
-			t.Errorf("the waiter got %v after %v", err, time.Since(start))
-		}
+		await := b.addWaiter(t.Context())
+		start := time.Now()
+		clear(b.backend.owners) // The server forgets the hold.
+
+		wantError(t, "Release", b.holder.Release(t.Context()), core.ErrLost)
+		wantSame(t, "the error of the waiter", await(), nil)
+		wantSame(t, "the duration of the wait", time.Since(start), 0)
 	})
 }
 
+// Goroutines of one process hold a lock in turn, with or without LocalHandoff. No hold keeps its predecessor in
+// memory, and no lease is renewed after the last release.
 func TestAReleasedHoldIsNotRenewedAfterAHandover(t *testing.T) {
-	for name, bound := range map[string]Handoff{"by the server": {}, "local": {Count: 1, For: time.Hour}} {
+	const holders, holdTime = 3, time.Second // All holds end before the first renewal of a 10 s lease is due.
+	for name, limit := range map[string]Handoff{"without LocalHandoff": {}, "with LocalHandoff": {Count: 1, For: time.Hour}} {
 		synctest.Test(t, func(t *testing.T) {
 			f := &fakeBackend{}
-			e := f.engine(t, func(c *Config) { c.LocalHandoff = bound })
+			e := f.engine(t, func(c *Config) { c.LocalHandoff = limit })
+			start := time.Now()
 			var all sync.WaitGroup
-			for range 3 {
+			for range holders {
 				all.Go(func() {
 					h := acquire(t, f.lock(e, "a"))
-					time.Sleep(time.Second)
-					if link := h.(*handle).hold.link; link != nil && link.lease != nil {
-						t.Errorf("%s: the hold keeps the one before it in memory", name)
+					time.Sleep(holdTime)
+					fromPredecessor := h.(*handle).hold.link // nil unless the lock was handed off
+					if fromPredecessor != nil && fromPredecessor.lease != nil {
+						t.Errorf("%s: the hold still refers to its predecessor's lease, and so keeps that hold in memory", name)
 					}
 					_ = h.Release(t.Context())
 				})
 			}
 			all.Wait()
+
 			time.Sleep(leaseDuration)
-			if at := f.renewals(time.Time{}); len(at) > 0 {
-				t.Errorf("%s: there were %d renewals", name, len(at))
+			if at := f.renewals(start); len(at) > 0 {
+				t.Errorf("%s: renewals at %v, want none", name, at)
 			}
 		})
 	}

@@ -1,0 +1,51 @@
+package driver
+
+import (
+	"fmt"
+	"testing"
+	"time"
+)
+
+// The failover marker is a stored format: a version, a random ID, the time in µs since which the server is the
+// primary, and the quoted identity of the server. A reader ignores any fields that a later release appends.
+func TestTheFormatOfTheMarker(t *testing.T) {
+	const (
+		text = `1 abc 1700000000000000 "a b"`
+		age  = 7 * time.Microsecond
+	)
+	now := time.UnixMicro(1700000000000000).Add(age)
+	m, valid := markerFor(Sighting{Server: "a b", Marker: text + " later fields", Now: now})
+	wantSame(t, "the stored marker is valid", valid, true)
+	wantSame(t, "the marker as text", m.String(), text)
+	wantSame(t, "the age of the marker", m.age(now), age)
+}
+
+// A failover marker whose time is up to maxMarkerLead ahead of its server's clock is valid. One that is further
+// ahead, as after the clock was set back, must be written anew.
+func TestAMarkerMayBeALittleAhead(t *testing.T) {
+	now := time.UnixMicro(1700000000000000) // any whole microsecond, the unit of a marker
+	for lead, wantValid := range map[time.Duration]bool{maxMarkerLead: true, maxMarkerLead + time.Microsecond: false} {
+		ahead := marker{epoch: "x", since: now.Add(lead).UnixMicro(), server: "a"}
+		_, valid := markerFor(Sighting{Server: "a", Marker: ahead.String(), Now: now})
+		wantSame(t, fmt.Sprint("valid with a lead of ", lead), valid, wantValid)
+	}
+}
+
+// Whatever text a server has stored as its failover marker, markerFor either accepts it or returns a replacement
+// with the present time. Once the result is written, the next read accepts it unchanged.
+func FuzzMarker(f *testing.F) {
+	for _, text := range []string{"", "1", `1 x 5 "a"`, `1 x 5 "b"`, `2 x 5 "a"`, `1 x 9223372036854775807 "a"`, "\xff"} {
+		f.Add("a", text)
+	}
+	f.Fuzz(func(t *testing.T, server, text string) {
+		now := time.UnixMicro(1700000000000000)
+		m, valid := markerFor(Sighting{Server: server, Marker: text, Now: now})
+		if !valid {
+			wantSame(t, "the age of the replacement", m.age(now), 0)
+		}
+
+		again, valid := markerFor(Sighting{Server: server, Marker: m.String(), Now: now})
+		wantSame(t, "valid after the write", valid, true)
+		wantSame(t, "the marker after the write", again, m)
+	})
+}
