@@ -60,13 +60,7 @@ func newDriver() record.Driver[*record.Provider] {
 
 // commonOptions lets waiters poll more often than in a bucket, because reads are cheap.
 func commonOptions(o *record.Options) option.Set {
-	set := record.MeteredOptions(o)
-	for i, field := range set {
-		if field.Name == "Poll" {
-			set[i] = field.WithDefault(50 * time.Millisecond)
-		}
-	}
-	return set
+	return record.MeteredOptions(o).With(option.Poll(&o.Poll).WithDefault(50 * time.Millisecond))
 }
 
 func checkNames(table, namespace string) error {

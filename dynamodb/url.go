@@ -26,7 +26,7 @@ func Scheme() lockurl.Scheme { return newDriver().Scheme() }
 //
 //	dynamodb://TABLE?region=eu-west-1&namespace=billing&endpoint=http://localhost:8000
 //
-// All parameters are optional; the others are profile, lease, max_hold, clock_skew, poll, fifo and retention. Credentials, and the defaults
+// All parameters are optional; the others are profile and the common ones of [option.All]. Credentials, and the defaults
 // of region and endpoint, come from the usual chain of the AWS SDK. KEY:SECRET@ before the table replaces those credentials.
 // Open does not contact DynamoDB.
 func Open(ctx context.Context, url string, opts *record.Options) (*record.Provider, error) {

@@ -65,5 +65,5 @@ func (o *Options) withDefaults() (Options, error) {
 }
 
 func (o *Options) common() option.Set {
-	return option.Set{locks.LeaseOption(&o.Lease), option.MaxHold(&o.MaxHold)}
+	return option.Of(o).With(locks.LeaseOption(&o.Lease))
 }

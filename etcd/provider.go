@@ -9,6 +9,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/option"
 	"github.com/distlock/distlock-go/etcd/internal/conn"
 	"github.com/distlock/distlock-go/etcd/internal/locks"
 )
@@ -48,8 +49,8 @@ func New(client *clientv3.Client, opts *Options) (*Provider, error) {
 
 func newProvider(c *conn.Conn, o Options) (*Provider, error) {
 	manager, err := locks.New(c, locks.Config{
-		Keys:  locks.Keys{Namespace: o.Namespace, Raw: o.RawNames},
-		Lease: o.Lease, MaxHold: o.MaxHold, Owner: o.Owner, Observer: o.Observer,
+		Keys:   locks.Keys{Namespace: o.Namespace, Raw: o.RawNames},
+		Config: option.Merge(driver.Config{ReleaseTimeout: c.Timeout}, &o),
 	})
 	if err != nil {
 		return nil, err

@@ -48,11 +48,12 @@ func Scheme() lockurl.Scheme {
 //
 // The default port is 2379. The parameters are:
 //
-//	namespace, raw_names, lease, max_hold, timeout    as in [Options], which they override
+//	namespace, raw_names, timeout    as in [Options], which they override
 //	ca             a file of certificates to trust, instead of the system's
 //	cert, key      the files of a client certificate
 //	server_name    the name in the members' certificates
 //
+// The common parameters ([option.All]) override the fields of [Options] too.
 // The files are read again for each new connection. Any other parameter is an error.
 func Open(ctx context.Context, rawURL string, opts *Options) (*Provider, error) {
 	u, err := Scheme().ParseURL(rawURL)

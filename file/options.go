@@ -8,6 +8,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/errclass"
+	"github.com/distlock/distlock-go/core/option"
 	"github.com/distlock/distlock-go/file/internal/host"
 )
 
@@ -86,7 +87,8 @@ func (o *Options) withDefaults() (Options, error) {
 	case c.IdleFiles < 0:
 		return c, errclass.Invalid("%v is %d; it must not be negative", core.Option("IdleFiles"), c.IdleFiles)
 	}
-	return c, nil
+	err := option.Of(&c).Complete()
+	return c, err
 }
 
 // readWriteMismatch reports whether some users may read but not write, or the reverse. A lock file

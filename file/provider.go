@@ -9,6 +9,7 @@ import (
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/errclass"
+	"github.com/distlock/distlock-go/core/option"
 	"github.com/distlock/distlock-go/file/internal/host"
 	"github.com/distlock/distlock-go/file/internal/lockdir"
 	"github.com/distlock/distlock-go/file/internal/lockfile"
@@ -48,14 +49,12 @@ func New(dir string, opts *Options) (*Provider, error) {
 	if err != nil {
 		return nil, &core.Error{Op: "open", Err: err}
 	}
-	engine, err := driver.New(driver.Config{
+	engine, err := driver.New(option.Merge(driver.Config{
 		Backend:      "file",
-		Observer:     o.Observer,
-		Owner:        o.Owner,
 		NeverBlocks:  true,                                            // On a network file system, package remote bounds the calls.
 		Backstop:     driver.Backstop{Min: time.Hour, Max: time.Hour}, // This backend wakes its waiters itself.
 		LocalHandoff: driver.Handoff{Count: o.HandoffCount, For: o.HandoffFor},
-	})
+	}, &o))
 	if err != nil {
 		return nil, &core.Error{Op: "open", Err: err}
 	}

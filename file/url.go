@@ -11,6 +11,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/lockurl"
+	"github.com/distlock/distlock-go/core/option"
 )
 
 // Scheme returns the scheme of the URLs file:///directory and, for a relative directory,
@@ -35,7 +36,7 @@ func parseURL(u *lockurl.URL, common lockurl.Options) (lockurl.Opener, error) {
 		dir = strings.TrimPrefix(dir, `\`) // of /C:/directory
 	}
 	o := Options{Owner: common.Owner, Observer: common.Observer}
-	if err := u.Apply(urlParams(&o)...); err != nil {
+	if err := u.Apply(option.Of(&o).Params(urlParams(&o)...)...); err != nil {
 		return nil, err
 	}
 	return func(context.Context) (core.Provider, error) { return New(dir, &o) }, nil

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/url"
 	"runtime"
+	"slices"
 	"time"
 
 	"k8s.io/client-go/rest"
@@ -46,13 +47,7 @@ type Options struct {
 
 // common returns the same options for package record. o may be nil.
 func (o *Options) common() *record.Options {
-	if o == nil {
-		return nil
-	}
-	return &record.Options{
-		Lease: o.Lease, MaxHold: o.MaxHold, ClockSkew: o.ClockSkew, FIFO: o.FIFO, Retention: o.Retention,
-		Owner: o.Owner, Observer: o.Observer,
-	}
+	return new(option.Merge(record.Options{}, o))
 }
 
 // pollInterval is record.Options.Poll, which applies while a watch is down. It is longer than the
@@ -66,7 +61,7 @@ func newDriver() record.Driver[*Provider] {
 		Parse:  parseURL,
 		Common: func(o *record.Options) option.Set {
 			o.Poll = pollInterval
-			return option.Set{option.Lease(&o.Lease), option.MaxHold(&o.MaxHold), option.ClockSkew(&o.ClockSkew), option.FIFO(&o.FIFO), option.Retention(&o.Retention)}
+			return slices.DeleteFunc(option.Of(o), func(f option.Field) bool { return f.Name == "Poll" })
 		},
 		Wrap: func(p *record.Provider, store record.Store) *Provider { return &Provider{p, store.(*Store)} },
 	}

@@ -31,8 +31,8 @@ func Scheme() lockurl.Scheme { return newDriver().Scheme() }
 //	namespace     of the Leases
 //	kubeconfig    the path of a kubeconfig
 //	context       a context of the kubeconfig
-//	lease, max_hold, clock_skew, fifo, retention    as in [Options], which they override
 //
+// The common parameters ([option.All]) override the fields of [Options].
 // Any other parameter is an error. Each new connection uses the certificates and the token that the kubeconfig
 // and its files have at that time.
 func Open(ctx context.Context, rawURL string, opts *Options) (*Provider, error) {

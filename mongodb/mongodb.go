@@ -121,10 +121,7 @@ type Options struct {
 
 // common returns the options that package record has too.
 func (o Options) common() *record.Options {
-	return &record.Options{
-		Lease: o.Lease, MaxHold: o.MaxHold, ClockSkew: o.ClockSkew, Poll: o.Poll, FIFO: o.FIFO, Retention: o.Retention,
-		Owner: o.Owner, Observer: o.Observer,
-	}
+	return new(option.Merge(record.Options{}, &o))
 }
 
 // newDriver returns the driver. It uses Collection and Polling of the options, unless a URL sets them.
@@ -158,11 +155,10 @@ func (o Options) withCollection(database string) (Options, error) {
 }
 
 func commonOptions(o *record.Options) option.Set {
-	return option.Set{
-		option.Lease(&o.Lease).WithDefault(30 * time.Second), option.MaxHold(&o.MaxHold),
+	return option.Of(o).With(
+		option.Lease(&o.Lease).WithDefault(30*time.Second),
 		option.ClockSkew(&o.ClockSkew).WithDefault(defaultClockSkew).WithLimits(0, time.Hour),
-		option.Poll(&o.Poll), option.FIFO(&o.FIFO), option.Retention(&o.Retention),
-	}
+	)
 }
 
 func isServerDatabase(name string) bool {

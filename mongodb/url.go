@@ -22,8 +22,8 @@ import (
 //
 // The locks are in the database that the parameter database names, or else the path, or else in
 // [DefaultDatabase]. A path such as /admin, which names a database of the server, only says where the user is
-// defined. These parameters set the fields of [Options]: collection, lease, max_hold, clock_skew,
-// polling, poll, fifo and retention. The driver's parameters go to the driver, but those for read
+// defined. These parameters set the fields of [Options]: collection, polling and
+// the common ones ([option.All]). The driver's parameters go to the driver, but those for read
 // preference, read concern, write concern and retries of writes do not affect the locks. Like the driver, the
 // provider ignores other parameters, and [Provider.Check] warns of them. But a misspelling of the
 // provider's own is an error. The files of certificates and keys are read again for each new connection.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/errclass"
+	"github.com/distlock/distlock-go/core/option"
 	"github.com/distlock/distlock-go/postgres/internal/session"
 	"github.com/distlock/distlock-go/postgres/internal/waiting"
 )
@@ -173,6 +174,9 @@ func (o *Options) withDefaults(connectTimeout time.Duration) (*Options, error) {
 	c.ConnectTimeout = cmp.Or(c.ConnectTimeout, connectTimeout, 10*time.Second)
 	c.IdleTimeout = cmp.Or(c.IdleTimeout, time.Minute)
 	c.TokenSequence = cmp.Or(c.TokenSequence, session.DefaultTokenSequence)
+	if err := option.Of(&c).Complete(); err != nil {
+		return &c, err
+	}
 	return &c, c.validate()
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/core/lockurl"
+	"github.com/distlock/distlock-go/core/option"
 	"github.com/distlock/distlock-go/postgres/internal/holds"
 	"github.com/distlock/distlock-go/postgres/internal/session"
 	"github.com/distlock/distlock-go/postgres/internal/waiting"
@@ -182,17 +183,15 @@ func newEngine(opts *Options, address *holds.Address, failover *driver.Failover)
 	if !opts.NoFollow {
 		follower = address
 	}
-	return driver.New(driver.Config{
+	return driver.New(option.Merge(driver.Config{
 		Backend:      "postgres",
-		Observer:     opts.Observer,
-		Owner:        opts.Owner,
 		BoundsItself: true,
 		Follower:     follower,
 		Failover:     failover,
 		// A release in the background gets its reply, or its session ends, within about
 		// PingInterval+PingTimeout. The factor and the minimum are a margin.
 		GiveBackTimeout: max(10*time.Second, 3*(opts.PingInterval+opts.PingTimeout)),
-	})
+	}, opts))
 }
 
 func openError(err error) error { return driver.OpError("open", "", lockurl.Hide(err)) }

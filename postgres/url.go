@@ -11,6 +11,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/lockurl"
+	"github.com/distlock/distlock-go/core/option"
 	"github.com/distlock/distlock-go/postgres/internal/session"
 )
 
@@ -36,7 +37,7 @@ func parseURL(u *lockurl.URL, common lockurl.Options) (lockurl.Opener, error) {
 		return nil, lockurl.Invalid("advisory locks have no parameter mode; for mode=table use distlock.Open or sqldb.PostgresScheme")
 	}
 	o := Options{Owner: common.Owner, Observer: common.Observer}
-	if err := u.Take(urlParams(&o)...); err != nil {
+	if err := u.Take(option.Of(&o).Params(urlParams(&o)...)...); err != nil {
 		return nil, err
 	}
 	config, err := PoolConfigFromURL(u)

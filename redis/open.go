@@ -37,7 +37,7 @@ import (
 // if connections to the servers do. [ACL] lists the permissions that the sentinel user
 // needs. More parameters:
 //
-//	namespace, lease, max_hold, claim, wait_lease, token_retention, replica_acks,
+//	namespace, claim, wait_lease, token_retention, replica_acks,
 //	replica_timeout, quarantine, allow_eviction, raw_names, timeout, failover, no_follow
 //	                           as in [Options], which they override
 //	db                         the database, where the path cannot name it
@@ -48,6 +48,7 @@ import (
 //	server_name                the name in the server's certificate
 //	insecure                   true: accept any certificate; for tests only
 //
+// The common parameters ([option.All]) override the fields of [Options] too.
 // The files are read again for each new connection.
 //
 // The URLs of go-redis's ParseURL, ParseClusterURL and ParseFailoverURL work too, and a single host that turns

@@ -113,6 +113,8 @@ type Options struct {
 
 	// ReleaseTimeout bounds one release. Default: 5 s. If so many requests hang that the
 	// provider stops sending new ones, a release that waits behind them may take twice Timeout.
+	// If it is set, it does not grow while replies are slow. If it is below Timeout, each call needs a context with a
+	// timeout, which is slower.
 	ReleaseTimeout time.Duration
 }
 
@@ -134,7 +136,7 @@ func (o *Options) withDefaults() (Options, error) {
 }
 
 func (o *Options) common() option.Set {
-	return option.Set{option.Lease(&o.Lease).WithLimits(driver.MinLease, server.MaxDuration), option.MaxHold(&o.MaxHold)}
+	return option.Of(o).With(option.Lease(&o.Lease).WithLimits(driver.MinLease, server.MaxDuration))
 }
 
 // check returns an error for the first option that is out of range. The defaults must have been filled in.
@@ -186,10 +188,7 @@ func (o *Options) config() server.Config {
 
 // engineConfig returns what the engines of a Provider and of a RedLock have in common.
 func (o *Options) engineConfig(backend string, renewer driver.Renewer, latency *driver.Latency) driver.Config {
-	return driver.Config{
-		Backend: backend, Observer: o.Observer, Owner: o.Owner, ReleaseTimeout: o.ReleaseTimeout,
-		Lease: o.Lease, Renewer: renewer, MaxHold: o.MaxHold, ServerQueue: true, Latency: latency,
-	}
+	return option.Merge(driver.Config{Backend: backend, Renewer: renewer, ServerQueue: true, Latency: latency}, o)
 }
 
 func badInNamespace(r rune) bool {

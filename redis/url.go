@@ -22,8 +22,8 @@ import (
 //
 //	redis://[user:password@]a,b,c/[db]?mode=redlock
 //
-// With mode=redlock each host is a server of a [RedLock]. The parameters namespace, lease,
-// max_hold, claim, wait_lease, token_retention, timeout, allow_eviction and raw_names set the
+// With mode=redlock each host is a server of a [RedLock]. The parameters namespace, claim, wait_lease,
+// token_retention, timeout, allow_eviction, raw_names and the common ones ([option.All]) set the
 // fields of [Options]; the user and the parameters db, protocol, pool, ca, cert, key, server_name, insecure
 // and those of go-redis, such as skip_verify, apply to each server. Opening such a URL fails if all servers
 // disagree with it about TLS, and not if they are down.

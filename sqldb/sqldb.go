@@ -135,6 +135,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/errclass"
+	"github.com/distlock/distlock-go/core/option"
 	"github.com/distlock/distlock-go/core/record"
 )
 
@@ -238,16 +239,8 @@ func New(db *sql.DB, d Dialect, opts *Options) (*Provider, error) {
 // collected.
 func newProvider(store *Store, opts *Options) (*Provider, error) {
 	store.ownsDB = opts.CloseDB
-	p, err := record.New(&providerStore{Store: store}, &record.Options{
-		Lease:     opts.Lease,
-		MaxHold:   opts.MaxHold,
-		Poll:      opts.Poll,
-		FIFO:      opts.FIFO,
-		Retention: opts.Retention,
-		Backend:   "sqldb",
-		Owner:     opts.Owner,
-		Observer:  opts.Observer,
-	})
+	common := option.Merge(record.Options{Backend: "sqldb"}, opts)
+	p, err := record.New(&providerStore{Store: store}, &common)
 	if err != nil {
 		return nil, err
 	}

@@ -23,8 +23,8 @@ import (
 // The driver's own connection string works too, and so the host may be written tcp(host:port). A Unix socket is
 // unix(/path) in the place of the host, or the parameter socket or unix_socket.
 //
-// These parameters set the fields of [Options]: table, no_create, lease, max_hold, poll, fifo,
-// retention, max_conns, failover and no_follow. The parameters ssl-mode, sslaccept, ssl and useSSL of other clients are
+// These parameters set the fields of [Options]: table, no_create, max_conns, failover, no_follow
+// and the common ones ([option.All]). The parameters ssl-mode, sslaccept, ssl and useSSL of other clients are
 // translated to the driver's tls; one that cannot be translated is an error. Any other
 // parameter goes to the driver.
 //
@@ -100,18 +100,12 @@ func PostgresScheme(advisory lockurl.Scheme, connect func(*lockurl.URL) (*sql.DB
 
 // refuseTableParams returns an error if a URL for advisory locks has a parameter that needs mode=table.
 func refuseTableParams(u *lockurl.URL) error {
-	for _, p := range new(Options).common().Params(lockurl.Text("table", nil)) {
-		if u.Query.Has(p.Name) && !u.Sensitive(p.Name) {
-			return lockurl.Invalid("parameter %s is for locks in a table; remove it, or add mode=table for all processes that share the locks", p.Name)
+	for _, name := range []string{"table", "lease", "max_hold", "poll", "fifo", "retention"} {
+		if u.Query.Has(name) && !u.Sensitive(name) {
+			return lockurl.Invalid("parameter %s is for locks in a table; remove it, or add mode=table for all processes that share the locks", name)
 		}
 	}
 	return nil
-}
-
-func (o *Options) common() option.Set {
-	return option.Set{
-		option.Lease(&o.Lease), option.MaxHold(&o.MaxHold), option.Poll(&o.Poll), option.FIFO(&o.FIFO), option.Retention(&o.Retention),
-	}
 }
 
 // takeParams sets the options from the parameters of u, and removes those from the URL. The others are left
@@ -121,7 +115,7 @@ func (o *Options) takeParams(u *lockurl.URL, d Dialect) error {
 		return lockurl.Invalid("parameter mode can only be table, which keeps the locks in a table")
 	}
 	u.Query.Del("mode")
-	params := o.common().Params(lockurl.Text("table", &o.Table), lockurl.Bool("no_create", &o.NoCreate))
+	params := option.Of(o).Params(lockurl.Text("table", &o.Table), lockurl.Bool("no_create", &o.NoCreate))
 	if d == SQLite {
 		return u.Apply(params...)
 	}

@@ -35,6 +35,7 @@ import (
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/errclass"
+	"github.com/distlock/distlock-go/core/option"
 )
 
 // Options change how a provider works. The zero value, and nil, mean the defaults.
@@ -76,15 +77,13 @@ func New(opts *Options) (*Provider, error) {
 	if p.lease < 0 {
 		return nil, &core.Error{Op: "open", Err: errclass.Invalid("Lease is %v; 0 means no lease", p.lease)}
 	}
-	engine, err := driver.New(driver.Config{
+	engine, err := driver.New(option.Merge(driver.Config{
 		Backend:       "memory",
-		Observer:      opts.Observer,
 		Owner:         p.owner,
-		Lease:         p.lease,
 		OptionalLease: true,
 		Renewer:       renewer{p},
 		ServerQueue:   true,
-	})
+	}, opts))
 	if err != nil {
 		return nil, &core.Error{Op: "open", Err: err}
 	}

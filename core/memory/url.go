@@ -8,7 +8,7 @@ import (
 	"github.com/distlock/distlock-go/core/option"
 )
 
-// Scheme returns the scheme of the URL mem:, whose only parameter is lease, for [Options].Lease.
+// Scheme returns the scheme of the URL mem:, whose only parameters are the common ones in [Options]; see [option.All].
 // Each provider that it opens has locks of its own.
 func Scheme() lockurl.Scheme { return lockurl.Scheme{Names: []string{"mem"}, Parse: parseURL} }
 
@@ -17,7 +17,7 @@ func parseURL(u *lockurl.URL, common lockurl.Options) (lockurl.Opener, error) {
 		return nil, lockurl.Invalid("mem: takes neither a host nor a path: its locks are in this process and no other")
 	}
 	o := Options{Owner: common.Owner, Observer: common.Observer}
-	if err := u.Apply(option.Set{option.Lease(&o.Lease)}.Params()...); err != nil {
+	if err := u.Apply(option.Of(&o).Params()...); err != nil {
 		return nil, err
 	}
 	return func(context.Context) (core.Provider, error) { return New(&o) }, nil

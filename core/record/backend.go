@@ -10,6 +10,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/option"
 )
 
 // A backend is the state of a [Provider]. Goroutines refer only to the backend; see driver.Ref.
@@ -65,12 +66,7 @@ func newBackend(store Store, o Options) (p *backend, err error) {
 func (p *backend) engineConfig() driver.Config {
 	follower, failover := addressOf(p.store)
 	_, inexact := p.store.(InexactClock)
-	return driver.Config{
-		Backend:     p.opts.Backend,
-		Observer:    p.opts.Observer,
-		Owner:       p.opts.Owner,
-		Lease:       p.opts.Lease,
-		MaxHold:     p.opts.MaxHold,
+	return option.Merge(driver.Config{
 		Renewer:     renewer{p},
 		ServerQueue: p.opts.FIFO,
 		Latency:     &p.requests.latency,
@@ -80,7 +76,7 @@ func (p *backend) engineConfig() driver.Config {
 		WatchedLeases:  inexact,
 		WriteInterval:  p.metering.interval,
 		ReleaseTimeout: p.metering.releaseTimeout(p.opts.Lease),
-	}
+	}, &p.opts)
 }
 
 // configureClock notes by how much the store's clock may be wrong, if it is an [InexactClock].

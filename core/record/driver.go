@@ -29,7 +29,8 @@ type Driver[P core.Provider] struct {
 	Parse func(u *lockurl.URL, common []lockurl.Param) (Connector, error)
 
 	// Common binds the options that a URL can set, with the backend's defaults and limits.
-	// Default: Lease, MaxHold, ClockSkew, Poll, FIFO and Retention, as [Options] describes them.
+	// A URL can set only those in the result, so begin with [option.Of] and change that by [option.Set.With].
+	// Default: [option.All], with the defaults that [Options] describes.
 	Common func(*Options) option.Set
 
 	// Wrap returns the backend's own type of provider, which embeds p. It may be nil if P is [*Provider].

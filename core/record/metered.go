@@ -44,14 +44,11 @@ const MeteredSkew = 10 * time.Second
 // MeteredOptions is [Driver].Common for a [Metered] store. Its defaults need fewer requests than those of
 // [Options]: the lease is 30 s, and Poll is 250 ms.
 func MeteredOptions(o *Options) option.Set {
-	return option.Set{
-		option.Lease(&o.Lease).WithDefault(30 * time.Second),
-		option.MaxHold(&o.MaxHold),
+	return option.Of(o).With(
+		option.Lease(&o.Lease).WithDefault(30*time.Second),
 		option.ClockSkew(&o.ClockSkew).WithDefault(MeteredSkew),
-		option.Poll(&o.Poll).WithDefault(250 * time.Millisecond),
-		option.FIFO(&o.FIFO),
-		option.Retention(&o.Retention),
-	}
+		option.Poll(&o.Poll).WithDefault(250*time.Millisecond),
+	)
 }
 
 // metering is what follows from a [Metered] store. It is zero for any other store.

@@ -69,7 +69,7 @@ func (o *Options) fields() option.Set {
 	skew.Min = 0
 	retention := option.Retention(&o.Retention)
 	retention.Min = max(retention.Min, o.Lease)
-	return option.Set{option.Lease(&o.Lease), option.MaxHold(&o.MaxHold), skew, option.Poll(&o.Poll), option.FIFO(&o.FIFO), retention}
+	return option.Of(o).With(skew, retention)
 }
 
 // A Provider makes locks, reader-writer locks and semaphores over a [Store]. It implements

@@ -21,11 +21,9 @@ import (
 
 // Config has the validated options of a provider.
 type Config struct {
-	Keys     Keys
-	Lease    time.Duration
-	MaxHold  time.Duration
-	Owner    core.Owner
-	Observer core.Observer
+	driver.Config // the options for the engine; New adds what follows from etcd
+
+	Keys Keys
 }
 
 // A Manager has the state of one provider: its engine, leases and watches.
@@ -52,11 +50,13 @@ type Manager struct {
 // New returns a manager, which the caller must close. It sends no request.
 func New(c *conn.Conn, cfg Config) (*Manager, error) {
 	m := &Manager{cfg: cfg, conn: c, leases: make(map[time.Duration]*lease)}
+	engine := cfg.Config
+	engine.Backend = "etcd"
+	engine.Renewer = m
+	engine.ServerQueue = true
+	engine.Latency = &c.Latency
 	var err error
-	m.Engine, err = driver.New(driver.Config{
-		Backend: "etcd", Observer: cfg.Observer, Owner: cfg.Owner, Lease: cfg.Lease, MaxHold: cfg.MaxHold, Renewer: m,
-		ServerQueue: true, ReleaseTimeout: c.Timeout, Latency: &c.Latency,
-	})
+	m.Engine, err = driver.New(engine)
 	if err != nil {
 		return nil, err
 	}

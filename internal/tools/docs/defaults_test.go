@@ -4,6 +4,7 @@ package docs
 
 import (
 	"fmt"
+	"iter"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -83,22 +84,35 @@ func urlsByPage(t *testing.T) map[string]string {
 // findDuration returns the nearest field of that name in distlock's own structs below a provider, or 0. Providers
 // do not export their options.
 func findDuration(provider any, name string) time.Duration {
-	seen := make(map[reflect.Type]bool)
-	for queue := []reflect.Value{reflect.ValueOf(provider)}; len(queue) > 0; queue = queue[1:] {
-		v := queue[0]
-		for v.Kind() == reflect.Pointer || v.Kind() == reflect.Interface {
-			v = v.Elem()
-		}
-		if v.Kind() != reflect.Struct || seen[v.Type()] || !strings.Contains(v.Type().PkgPath(), "distlock") {
-			continue
-		}
-		seen[v.Type()] = true
+	for v := range structsBelow(provider) {
 		for field, value := range v.Fields() {
 			if field.Name == name && field.Type == reflect.TypeFor[time.Duration]() {
 				return time.Duration(value.Int())
 			}
-			queue = append(queue, value)
 		}
 	}
 	return 0
+}
+
+// structsBelow yields one value of each of distlock's own struct types that a provider refers to, nearest first.
+func structsBelow(provider any) iter.Seq[reflect.Value] {
+	return func(yield func(reflect.Value) bool) {
+		seen := make(map[reflect.Type]bool)
+		for queue := []reflect.Value{reflect.ValueOf(provider)}; len(queue) > 0; queue = queue[1:] {
+			v := queue[0]
+			for v.Kind() == reflect.Pointer || v.Kind() == reflect.Interface {
+				v = v.Elem()
+			}
+			if v.Kind() != reflect.Struct || seen[v.Type()] || !strings.Contains(v.Type().PkgPath(), "distlock") {
+				continue
+			}
+			seen[v.Type()] = true
+			if !yield(v) {
+				return
+			}
+			for _, value := range v.Fields() {
+				queue = append(queue, value)
+			}
+		}
+	}
 }
