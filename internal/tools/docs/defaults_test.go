@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/distlock/all"
 	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -56,7 +57,6 @@ func TestTableOfDefaults(t *testing.T) {
 func urlsByPage(t *testing.T) map[string]string {
 	mock := httptest.NewServer(http.NotFoundHandler())
 	t.Cleanup(mock.Close)
-	host := mock.Listener.Addr().String()
 	kubeconfig := filepath.Join(t.TempDir(), "config")
 	text := "current-context: a\ncontexts: [{name: a, context: {cluster: a}}]\nclusters: [{name: a, cluster: {server: '" + mock.URL + "'}}]"
 	require.NoError(t, os.WriteFile(kubeconfig, []byte(text), 0o600))
@@ -73,7 +73,7 @@ func urlsByPage(t *testing.T) map[string]string {
 		"redlock":    "redis://" + strings.Join(redis, ",") + "/?mode=redlock",
 		"etcd":       backends.With(backends.Named("etcd").New(t, backends.Config{}).URL, "timeout=5s"),
 		"kubernetes": "kubernetes:?namespace=a&kubeconfig=" + kubeconfig,
-		"mongodb":    "mongodb://" + host + "/?database=a",
+		"mongodb":    "mongodb://" + locktest.Refusing(t) + "/?database=a", // Close can wait for a server that does not reply.
 		"dynamodb":   "dynamodb://key:secret@locks?region=us-east-1&endpoint=" + mock.URL,
 		"s3":         "s3://key:secret@locks?region=us-east-1&endpoint=" + mock.URL,
 		"gcs":        "gs://locks?endpoint=" + mock.URL,
