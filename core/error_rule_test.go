@@ -67,7 +67,8 @@ func (c failingClaimer) Release(context.Context) error           { return nil }
 // endless is the number of retries of a call that only a deadline ends.
 const endless = -1
 
-// countRetries returns how often the call repeats a request that always fails with err.
+// countRetries returns how often the call repeats the request op, which always fails with err. reached says
+// whether the call has reached its backend before.
 func countRetries(t *testing.T, op memory.Op, err error, reached bool, call func(context.Context, *failingProvider) error) (retries int) {
 	synctest.Test(t, func(t *testing.T) {
 		engine, newErr := driver.New(driver.Config{Backend: "failing", Observer: core.ObserverFunc(func(context.Context, core.Event) {})})
@@ -93,65 +94,122 @@ func countRetries(t *testing.T, op memory.Op, err error, reached bool, call func
 	return retries
 }
 
-// The public calls follow the table in internal/wait/rule.go, for each class of error.
+// The table in internal/wait/rule.go says which errors each kind of call retries. Here a fake backend always fails
+// one kind of request, and the test counts the retries of each public call, for each class of error.
 func TestCallsFollowTheErrorTable(t *testing.T) {
 	of := func(class core.ErrorClass) error { return errclass.New(class, errors.New(string(class)), "") }
-	columns := [5][]error{
-		{driver.MayPass(of(core.Unreachable))},
-		{of(core.Unreachable), of(core.NotReady)},
-		{of(core.Refused)},
-		{of(core.Denied), of(core.Misconfigured), of(core.Unsupported)},
-		{errclass.Invalid("argument")},
+	errorsByKind := map[string][]error{
+		"transient": {driver.MayPass(of(core.Unreachable))}, // an outage that the backend has marked as passing
+		"outage":    {of(core.Unreachable), of(core.NotReady)},
+		"refusal":   {of(core.Refused)},
+		"mistake":   {of(core.Denied), of(core.Misconfigured), of(core.Unsupported)},
+		"other":     {errclass.Invalid("argument")},
 	}
-	type retries [len(columns)]int // marked, outage, refusal, mistake, other
-	job := func(p *failingProvider) *core.Job { return core.NewJob(p, "a", core.Daily(time.UTC), nil) }
+	type retries map[string]int // by kind of error; a kind that is left out is returned at once
+	const (
+		fewTimes   = 3  // firstStartRetries in rule.go
+		forAMinute = 60 // finalWriteRetries, a second apart
+	)
 	rows := []struct {
-		name           string
-		op             memory.Op
-		first, reached retries // of a new call, and of one that has reached its backend
-		call           func(context.Context, *failingProvider) error
+		name    string
+		failing memory.Op
+		first   retries // of a new call
+		reached retries // of a call that has reached its backend before
+		call    func(context.Context, *failingProvider) error
 	}{
-		{"Try", memory.OpClaim, retries{}, retries{}, func(ctx context.Context, p *failingProvider) error {
-			_, err := p.NewLock("a").TryAcquire(ctx)
-			return err
-		}},
-		{"Acquire", memory.OpClaim, retries{endless}, retries{endless, endless, 0, endless}, func(ctx context.Context, p *failingProvider) error {
-			return core.Do(ctx, p.NewLock("a"), noWork)
-		}},
-		{"Read", memory.OpReadWord, retries{endless}, retries{endless, endless, 0, endless}, func(ctx context.Context, p *failingProvider) error {
-			_, err := core.ReadValue(ctx, p.NewLock("a"))
-			return err
-		}},
-		{"Write", memory.OpWriteWord, retries{endless}, retries{endless}, func(ctx context.Context, p *failingProvider) error {
-			return core.Do(ctx, p.NewLock("a"), func(held context.Context) error { return core.WriteValue(ctx, core.HandleFromContext(held), "x") })
-		}},
-		{"Election", memory.OpWriteWord, retries{endless, endless, endless}, retries{endless, endless, endless, 3}, func(ctx context.Context, p *failingProvider) error {
-			return core.NewElection(p.NewLock("a"), "host:80").Run(ctx, noWork)
-		}},
-		{"JobStart", memory.OpWriteWord, retries{endless}, retries{endless, 0, 0, 3}, func(ctx context.Context, p *failingProvider) error {
-			return job(p).Run(ctx, noWork)
-		}},
-		{"OnceStart", memory.OpWriteWord, retries{endless}, retries{endless, 0, 0, 3}, func(ctx context.Context, p *failingProvider) error {
-			return core.Once(ctx, p.NewLock("a"), time.Now(), noWork)
-		}},
-		{"LoopStart", memory.OpReadWord, retries{endless, endless, endless}, retries{endless, endless, endless, endless}, func(ctx context.Context, p *failingProvider) error {
-			return job(p).Loop(ctx, noWork)
-		}},
-		{"FinalWrite", memory.OpWriteWord, retries{endless, 0, 60, 60}, retries{endless, 0, 60, 60}, func(ctx context.Context, p *failingProvider) error {
-			p.healthy.Store(true)
-			return core.Once(ctx, p.NewLock("a"), time.Now(), func(context.Context) error {
-				p.healthy.Store(false)
-				return nil
-			})
-		}},
+		{
+			name:    "Try",
+			failing: memory.OpClaim,
+			call: func(ctx context.Context, p *failingProvider) error {
+				_, err := p.NewLock("a").TryAcquire(ctx)
+				return err
+			},
+		},
+		{
+			name:    "Acquire",
+			failing: memory.OpClaim,
+			first:   retries{"transient": endless},
+			reached: retries{"transient": endless, "outage": endless, "mistake": endless},
+			call:    func(ctx context.Context, p *failingProvider) error { return core.Do(ctx, p.NewLock("a"), noWork) },
+		},
+		{
+			name:    "Read",
+			failing: memory.OpReadWord,
+			first:   retries{"transient": endless},
+			reached: retries{"transient": endless, "outage": endless, "mistake": endless},
+			call: func(ctx context.Context, p *failingProvider) error {
+				_, err := core.ReadValue(ctx, p.NewLock("a"))
+				return err
+			},
+		},
+		{
+			name:    "Write",
+			failing: memory.OpWriteWord,
+			first:   retries{"transient": endless},
+			reached: retries{"transient": endless},
+			call: func(ctx context.Context, p *failingProvider) error {
+				return core.Do(ctx, p.NewLock("a"), func(held context.Context) error {
+					return core.WriteValue(ctx, core.HandleFromContext(held), "x")
+				})
+			},
+		},
+		{
+			name:    "Election",
+			failing: memory.OpWriteWord,
+			first:   retries{"transient": endless, "outage": endless, "refusal": endless},
+			reached: retries{"transient": endless, "outage": endless, "refusal": endless, "mistake": fewTimes},
+			call: func(ctx context.Context, p *failingProvider) error {
+				return core.NewElection(p.NewLock("a"), "host:80").Run(ctx, noWork)
+			},
+		},
+		{
+			name:    "JobStart",
+			failing: memory.OpWriteWord,
+			first:   retries{"transient": endless},
+			reached: retries{"transient": endless, "mistake": fewTimes},
+			call: func(ctx context.Context, p *failingProvider) error {
+				return core.NewJob(p, "a", core.Daily(time.UTC), nil).Run(ctx, noWork)
+			},
+		},
+		{
+			name:    "OnceStart",
+			failing: memory.OpWriteWord,
+			first:   retries{"transient": endless},
+			reached: retries{"transient": endless, "mistake": fewTimes},
+			call: func(ctx context.Context, p *failingProvider) error {
+				return core.Once(ctx, p.NewLock("a"), time.Now(), noWork)
+			},
+		},
+		{
+			name:    "LoopStart",
+			failing: memory.OpReadWord,
+			first:   retries{"transient": endless, "outage": endless, "refusal": endless},
+			reached: retries{"transient": endless, "outage": endless, "refusal": endless, "mistake": endless},
+			call: func(ctx context.Context, p *failingProvider) error {
+				return core.NewJob(p, "a", core.Daily(time.UTC), nil).Loop(ctx, noWork)
+			},
+		},
+		{
+			name:    "FinalWrite",
+			failing: memory.OpWriteWord,
+			first:   retries{"transient": endless, "refusal": forAMinute, "mistake": forAMinute},
+			reached: retries{"transient": endless, "refusal": forAMinute, "mistake": forAMinute},
+			call: func(ctx context.Context, p *failingProvider) error {
+				p.healthy.Store(true) // Only the write after the function fails.
+				return core.Once(ctx, p.NewLock("a"), time.Now(), func(context.Context) error {
+					p.healthy.Store(false)
+					return nil
+				})
+			},
+		},
 	}
 	for _, row := range rows {
 		for reached, want := range map[bool]retries{false: row.first, true: row.reached} {
 			t.Run(fmt.Sprintf("%s/reached=%v", row.name, reached), func(t *testing.T) {
-				for column, errs := range columns {
+				for kind, errs := range errorsByKind {
 					for _, err := range errs {
-						if got := countRetries(t, row.op, err, reached, row.call); got != want[column] {
-							t.Errorf("column %d, %v: %d retries, want %d", column, err, got, want[column])
+						if got := countRetries(t, row.failing, err, reached, row.call); got != want[kind] {
+							t.Errorf("%s (%v): %d retries, want %d", kind, err, got, want[kind])
 						}
 					}
 				}

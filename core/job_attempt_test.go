@@ -1,11 +1,11 @@
 package core_test
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -18,247 +18,251 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
-// A fleet is the hosts of one server, and the events of their jobs.
-type fleet struct {
-	t      *testing.T
-	server *memory.Server
-	fault  memory.Fault // of hosts that are opened from now on
-	lease  time.Duration
-
-	mu     sync.Mutex
-	events []core.Event
-}
-
-// inFleet runs a test in virtual time, which begins at midnight in UTC.
-func inFleet(t *testing.T, test func(t *testing.T, f *fleet)) {
-	synctest.Test(t, func(t *testing.T) { test(t, &fleet{t: t, server: memory.NewServer()}) })
-}
-
-func (f *fleet) Observe(_ context.Context, e core.Event) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if strings.HasPrefix(string(e.Type), "job_") {
-		f.events = append(f.events, e)
-	}
-}
-
-func (f *fleet) host(name string) *memory.Provider {
-	return open(f.t, &memory.Options{Server: f.server, Owner: core.Owner{Host: name}, Observer: f, Fault: f.fault, Lease: f.lease})
-}
-
-// daily returns the job "report" on a new host.
-func (f *fleet) daily(host string, opts core.JobOptions) *core.Job {
-	return core.NewJob(f.host(host), "report", core.Daily(nil), &opts)
-}
-
-// expectEvents checks the types of the events since its last call, and returns those events.
-func (f *fleet) expectEvents(want string) []core.Event {
-	f.t.Helper()
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	var got []string
-	events := f.events
-	for _, e := range events {
-		got = append(got, strings.TrimPrefix(string(e.Type), "job_"))
-	}
-	if f.events = nil; strings.Join(got, " ") != want {
-		f.t.Fatalf("the events are %+v, want %q", events, want)
-	}
-	return events
-}
-
-// expectHistory checks the hosts and outcomes of the history, and returns it.
-func expectHistory(t *testing.T, job *core.Job, want ...string) []core.JobRun {
-	t.Helper()
-	runs, err := job.History(t.Context())
-	if err != nil || !slices.EqualFunc(runs, want, func(r core.JobRun, s string) bool { return r.Owner.Host+" "+string(r.Outcome) == s }) {
-		t.Fatalf("the history is %+v, %v; want %q", runs, err, want)
-	}
-	return runs
-}
-
-// expectProblem checks that the job is healthy if want is "", and otherwise that its problem contains want.
-func expectProblem(t *testing.T, job *core.Job, want string) core.JobStatus {
-	t.Helper()
-	s, err := job.Status(t.Context())
-	if err != nil || s.Healthy() != (want == "") || !strings.Contains(s.Problem(), want) {
-		t.Fatalf("the problem of %+v is %q, %v; want %q", s, s.Problem(), err, want)
-	}
-	return s
-}
-
+// At MaxTime the function's context ends and the attempt counts as timed out, whatever the function then returns.
+// A deadline of the caller is an ordinary failure, and a run that ends in time never times out later.
 func TestJobTimeLimit(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		job, start := f.daily("a", core.JobOptions{MaxTime: time.Hour}), time.Now()
-		expectError(t, job.Run(t.Context(), func(ctx context.Context) error {
-			time.Sleep(time.Hour - time.Second)
-			expectProblem(t, job, "")
+		const limit = time.Hour
+		job := f.dailyJobOn("a", core.JobOptions{MaxTime: limit})
+		start := time.Now()
+
+		// The function ignores the limit, keeps the lock, and claims a success.
+		err := job.Run(t.Context(), func(ctx context.Context) error {
+			time.Sleep(limit - time.Second)
+			expectHealthy(t, job)
 			<-ctx.Done()
 			expectError(t, context.Cause(ctx), core.ErrTimedOut)
-			time.Sleep(time.Hour) // The function ignores the limit, keeps the lock, and claims a success.
-			if e := f.expectEvents("started timed_out")[1]; e.Duration != time.Hour || e.Attempt != 1 || e.Name != "report" || !e.Slot.Equal(start) {
-				t.Errorf("the event is %+v", e)
+			time.Sleep(time.Hour)
+			e := f.expectNewEvents("started timed_out")[1]
+			if e.Duration != limit || e.Attempt != 1 || e.Name != "report" || !e.Slot.Equal(start) {
+				t.Errorf("the event is %+v, want attempt 1 of report for %v, with the duration %v", e, start, limit)
 			}
 			if s := expectProblem(t, job, "still running after its time limit"); !s.OverTime || s.State != core.JobRunning {
-				t.Errorf("the status is %+v", s)
+				t.Errorf("the status is %+v, want running and over time", s)
 			}
 			return nil
-		}), core.ErrTimedOut)
-		f.expectEvents("")
+		})
+		expectError(t, err, core.ErrTimedOut)
+		f.expectNewEvents("") // The timeout is not reported again.
 		if s := expectProblem(t, job, "timed out after 1h"); s.State != core.JobFailed || !s.Done.IsZero() {
-			t.Errorf("the status is %+v", s)
+			t.Errorf("the status is %+v, want failed and nothing done", s)
 		}
 
-		// The caller's own deadline is not the limit, and the limit does not cover the final write.
+		// The caller's own deadline comes before the limit.
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		expectError(t, job.Run(ctx, func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }), context.DeadlineExceeded)
-		expectError(t, job.Run(t.Context(), succeed), nil)
-		time.Sleep(2 * time.Hour)
-		f.expectEvents("started failed started succeeded")
-		expectHistory(t, job, "a succeeded", "a failed", "a timed out")
+		err = job.Run(ctx, func(ctx context.Context) error {
+			<-ctx.Done()
+			return ctx.Err()
+		})
+		expectError(t, err, context.DeadlineExceeded)
+
+		// The run ends in time.
+		expectNilError(t, job.Run(t.Context(), succeed))
+		time.Sleep(2 * limit)
+		f.expectNewEvents("started failed started succeeded")
+		expectHistoryNewestFirst(t, job, "a succeeded", "a failed", "a timed out")
 	})
 }
 
-// The record shows a failure only until the next attempt starts, which may be at once.
+// A job that keeps failing must not look healthy just because its next attempt is running. Only one
+// repetition on the same day is normal. A success, a stopped run or a reset ends the series of failures.
 func TestJobThatKeepsFailingIsNotHealthyWhileItRuns(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		job := f.daily("a", core.JobOptions{})
-		attempt := func(problem string, result error) {
+		const healthy = ""
+		job := f.dailyJobOn("a", core.JobOptions{})
+		// attempt forces a run, which checks the job's status while it runs, and then returns result.
+		attempt := func(wantProblem string, result error) {
 			t.Helper()
-			_ = job.Force(t.Context(), func(context.Context) error { expectProblem(t, job, problem); return result })
+			_ = job.Force(t.Context(), func(context.Context) error {
+				expectProblem(t, job, wantProblem)
+				return result
+			})
 		}
 		nextDay := func() { time.Sleep(24 * time.Hour) }
-		crash(t, job)
-		attempt("", fs.ErrExist) // an ordinary takeover
-		attempt("running after 2 attempts without a success", fs.ErrExist)
+
+		// A crash and two failures, and then a success.
+		crashDuringRun(t, job)
+		attempt(healthy, errWork)
+		attempt("running after 2 attempts without a success", errWork)
 		nextDay()
 		attempt("running after 3 attempts", nil)
-		expectProblem(t, job, "")
+		expectHealthy(t, job)
+
+		// A single failure counts on the next day, whose run is stopped.
 		nextDay()
-		attempt("", fs.ErrExist)
+		attempt(healthy, errWork)
 		nextDay()
 		attempt("running after an attempt without a success", core.ErrStopped)
 		nextDay()
-		attempt("", fs.ErrExist)
+		attempt(healthy, errWork)
 
 		// A success of Once ends the series too, and so does a reset.
-		expectError(t, core.Once(t.Context(), f.host("b").NewLock("report"), time.Now(), succeed), nil)
+		expectNilError(t, core.Once(t.Context(), f.host("b").NewLock("report"), time.Now(), succeed))
 		nextDay()
-		attempt("", fs.ErrExist)
-		expectError(t, job.Reset(t.Context()), nil)
-		attempt("", nil)
+		attempt(healthy, errWork)
+		expectNilError(t, job.Reset(t.Context()))
+		attempt(healthy, nil)
 	})
 }
 
+// RetryDelay counts from the end of a failed attempt, however many hosts start the job. After the last
+// attempt all hosts return a failure at once.
 func TestJobRetryDelay(t *testing.T) {
+	const (
+		runTime = time.Minute
+		delay   = 5 * time.Minute
+	)
+	wantStarts := []time.Duration{0, runTime + delay, 2 * (runTime + delay)}
+	lastEnd := wantStarts[2] + runTime
 	for _, hosts := range []int{1, 3} {
 		inFleet(t, func(t *testing.T, f *fleet) {
 			var starts []time.Duration
 			var all sync.WaitGroup
 			begin := time.Now()
 			for range hosts {
-				job := f.daily("a", core.JobOptions{Attempts: 3, RetryDelay: 5 * time.Minute})
+				job := f.dailyJobOn("a", core.JobOptions{Attempts: len(wantStarts), RetryDelay: delay})
 				all.Go(func() {
-					if err := job.Run(t.Context(), func(ctx context.Context) error {
+					err := job.Run(t.Context(), func(ctx context.Context) error {
 						starts = append(starts, time.Since(begin))
-						time.Sleep(time.Minute)
+						time.Sleep(runTime)
 						return fail(ctx)
-					}); err == nil || errors.Is(err, core.ErrDone) {
-						t.Errorf("Run returned %v", err)
+					})
+					if err == nil || errors.Is(err, core.ErrDone) {
+						t.Errorf("Run returned %v, want a failure", err)
 					}
 				})
 			}
 			all.Wait()
-			if !slices.Equal(starts, []time.Duration{0, 6 * time.Minute, 12 * time.Minute}) || time.Since(begin) > 13*time.Minute {
-				t.Errorf("%d hosts start after %v, and return after %v", hosts, starts, time.Since(begin))
+			if took := time.Since(begin); !slices.Equal(starts, wantStarts) || took > lastEnd {
+				t.Errorf("%d hosts start after %v, and return after %v; want %v and %v", hosts, starts, took, wantStarts, lastEnd)
 			}
 		})
 	}
 }
 
+// Without a limit of attempts, a daily job is retried until the next day is due. Virtual time begins at midnight.
 func TestJobRetryDelayEnds(t *testing.T) {
-	hourly := core.JobOptions{RetryDelay: time.Hour}
-	inFleet(t, func(t *testing.T, f *fleet) { // when the next slot is due
+	inFleet(t, func(t *testing.T, f *fleet) {
 		attempts := 0
-		err := f.daily("a", hourly).Run(t.Context(), func(context.Context) error { attempts++; return fs.ErrExist })
-		if expectError(t, err, fs.ErrExist); attempts != 24 || time.Now().Hour() != 23 {
-			t.Errorf("%d attempts until %v", attempts, time.Now())
-		}
-	})
-	inFleet(t, func(t *testing.T, f *fleet) { // with the context, or a success elsewhere
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		until := time.Now().Add(time.Hour)
-		expectError(t, f.daily("a", hourly).Run(ctx, func(context.Context) error { return fs.ErrExist }), fs.ErrExist)
-		for _, wait := range []time.Duration{-1, 58 * time.Minute} {
-			err := f.daily("b", core.JobOptions{RetryDelay: time.Hour, Wait: wait}).Run(t.Context(), nil)
-			if delay, ok := errors.AsType[*core.RetryDelayError](err); !ok || !delay.Until.Equal(until) || !errors.Is(err, core.ErrNotAcquired) {
-				t.Errorf("with Wait %v: %v", wait, err)
-			}
-		}
-		var retrying sync.WaitGroup
-		retrying.Go(func() { expectError(t, f.daily("b", hourly).Run(t.Context(), fail), core.ErrDone) })
-		time.Sleep(90 * time.Minute)
-		expectError(t, f.daily("c", hourly).Force(t.Context(), func(context.Context) error { return fs.ErrExist }), fs.ErrExist)
-		expectError(t, f.daily("c", hourly).Force(t.Context(), succeed), nil)
-		retrying.Wait()
-		expectHistory(t, f.daily("", hourly), "c succeeded", "c failed", "b failed", "a failed")
-	})
-	inFleet(t, func(t *testing.T, f *fleet) { // although the other host's clock was ahead
-		ahead := core.JobOptions{Now: func() time.Time { return time.Now().Add(4 * time.Minute) }}
-		_ = f.daily("a", ahead).Run(t.Context(), fail)
-		start := time.Now()
-		if expectError(t, f.daily("b", hourly).Run(t.Context(), succeed), nil); time.Since(start) != time.Hour {
-			t.Errorf("the delay took %v", time.Since(start))
+		err := f.dailyJobOn("a", core.JobOptions{RetryDelay: time.Hour}).Run(t.Context(), func(context.Context) error {
+			attempts++
+			return errWork
+		})
+		expectError(t, err, errWork)
+		if attempts != 24 || time.Now().Hour() != 23 {
+			t.Errorf("%d attempts until %v, want one for each hour from 00:00 to 23:00", attempts, time.Now())
 		}
 	})
 }
 
+// A call stops waiting for its retry when its context ends, or when another host has succeeded.
+// The delay binds the other hosts too, unless they force a run.
+func TestJobRetryDelayEndsWithTheContextOrASuccess(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		const (
+			delay   = time.Hour
+			timeout = time.Minute
+		)
+		opts := core.JobOptions{RetryDelay: delay}
+		until := time.Now().Add(delay)
+
+		// Host a fails, and its context ends during the delay.
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
+		defer cancel()
+		expectError(t, f.dailyJobOn("a", opts).Run(ctx, failWithErrWork), errWork)
+
+		// A host that may not wait for the rest of the delay learns when it ends.
+		for _, wait := range []time.Duration{tryLockOnce, delay - timeout - time.Minute} {
+			err := f.dailyJobOn("b", core.JobOptions{RetryDelay: delay, Wait: wait}).Run(t.Context(), panicIfCalled)
+			delayed, ok := errors.AsType[*core.RetryDelayError](err)
+			if !ok || !delayed.Until.Equal(until) || !errors.Is(err, core.ErrNotAcquired) {
+				t.Errorf("with Wait %v the error is %v, want a RetryDelayError until %v", wait, err, until)
+			}
+		}
+
+		// Host b waits, and fails too. Halfway through the second delay, host c forces two runs.
+		var retrying sync.WaitGroup
+		retrying.Go(func() { expectError(t, f.dailyJobOn("b", opts).Run(t.Context(), fail), core.ErrDone) })
+		time.Sleep(delay + delay/2)
+		expectError(t, f.dailyJobOn("c", opts).Force(t.Context(), failWithErrWork), errWork)
+		expectNilError(t, f.dailyJobOn("c", opts).Force(t.Context(), succeed))
+		retrying.Wait()
+		expectHistoryNewestFirst(t, f.dailyJobOn("monitor", opts), "c succeeded", "c failed", "b failed", "a failed")
+	})
+}
+
+// A failure that a host with a fast clock has recorded does not make the retry delay longer.
+func TestJobRetryDelayIgnoresAClockThatIsAhead(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		const (
+			delay = time.Hour
+			skew  = 4 * time.Minute // Jobs tolerate five minutes.
+		)
+		ahead := core.JobOptions{Now: func() time.Time { return time.Now().Add(skew) }}
+		_ = f.dailyJobOn("a", ahead).Run(t.Context(), fail)
+		start := time.Now()
+		expectNilError(t, f.dailyJobOn("b", core.JobOptions{RetryDelay: delay}).Run(t.Context(), succeed))
+		if took := time.Since(start); took != delay {
+			t.Errorf("the delay took %v, want %v", took, delay)
+		}
+	})
+}
+
+// A panic reaches the caller, and uses up the day's attempts, so that one defect does not crash every host.
+// The job runs again on the next day.
 func TestJobPanicIsNotTakenOver(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		var all sync.WaitGroup
 		all.Go(func() {
 			defer func() {
 				if v := recover(); v != "index out of range" {
-					t.Errorf("the caller recovers %v", v)
+					t.Errorf("the caller recovers %v, want the function's panic", v)
 				}
 			}()
-			_ = f.daily("a", core.JobOptions{RetryDelay: time.Second}).Run(t.Context(), func(context.Context) error {
+			_ = f.dailyJobOn("a", core.JobOptions{RetryDelay: time.Second}).Run(t.Context(), func(context.Context) error {
 				time.Sleep(time.Minute)
 				panic("index out of range")
 			})
 		})
 		synctest.Wait()
-		job := f.daily("b", core.JobOptions{})
-		if err := job.Run(t.Context(), nil); !errors.Is(err, core.ErrNoAttemptsLeft) || !strings.Contains(err.Error(), "on a, failed: panic: index out of range") {
-			t.Errorf("the standby returns %v", err)
+
+		// Host b waits while the function of host a runs.
+		job := f.dailyJobOn("b", core.JobOptions{})
+		err := job.Run(t.Context(), panicIfCalled)
+		if !errors.Is(err, core.ErrNoAttemptsLeft) || !strings.Contains(err.Error(), "on a, failed: panic: index out of range") {
+			t.Errorf("host b returns %v, want ErrNoAttemptsLeft with the panic of host a", err)
 		}
 		all.Wait()
-		f.expectEvents("started failed skipped")
+		f.expectNewEvents("started failed skipped")
 		expectProblem(t, job, "failed: panic: index out of range")
+
 		time.Sleep(24 * time.Hour)
-		expectError(t, job.Run(t.Context(), succeed), nil)
-		expectHistory(t, job, "b succeeded", "a panicked")
+		expectNilError(t, job.Run(t.Context(), succeed))
+		expectHistoryNewestFirst(t, job, "b succeeded", "a panicked")
 	})
 }
 
+// A run that a shutdown has stopped is not repeated, but does not count as a success. The function either
+// returns ErrStopped, or returns nil after its caller has cancelled.
 func TestJobThatWasStoppedIsDoneButNotHealthy(t *testing.T) {
 	for _, result := range []error{nil, fmt.Errorf("%w by SIGTERM", core.ErrStopped)} {
 		inFleet(t, func(t *testing.T, f *fleet) {
-			job := f.daily("a", core.JobOptions{RetryDelay: time.Second})
+			job := f.dailyJobOn("a", core.JobOptions{RetryDelay: time.Second})
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			expectError(t, job.Run(ctx, func(context.Context) error {
+			err := job.Run(ctx, func(context.Context) error {
 				if result == nil {
 					cancel()
 				}
 				return result
-			}), nil)
-			expectError(t, job.Run(t.Context(), nil), core.ErrDone)
-			f.expectEvents("started stopped skipped")
+			})
+			expectNilError(t, err)
+
+			expectError(t, job.Run(t.Context(), panicIfCalled), core.ErrDone)
+			f.expectNewEvents("started stopped skipped")
 			if s := expectProblem(t, job, "stopped"); s.State != core.JobStopped || !s.LastSuccess.IsZero() {
-				t.Errorf("the status is %+v", s)
+				t.Errorf("the status is %+v, want stopped, without a last success", s)
 			}
 		})
 	}
@@ -270,283 +274,201 @@ type exitError int
 func (e exitError) Error() string { return fmt.Sprint("exit code ", int(e)) }
 func (e exitError) ExitCode() int { return int(e) }
 
-// The history keeps a host that has died, and one that has lost the lock and returns after the takeover.
+// The history says how each attempt has ended: host a dies, host b loses the lock, and the command of host c fails.
+// Host b returns only after host c has finished, and still gets its own entry.
 func TestJobHistoryHasTheCause(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		crash(t, f.daily("a", core.JobOptions{}))
-		job := f.daily("b", core.JobOptions{})
-		expectHistory(t, job, "a interrupted")
-		expectError(t, job.Run(t.Context(), func(ctx context.Context) error {
-			if e := f.expectEvents("started interrupted started")[1]; e.Attempt != 1 || !strings.Contains(e.Err.Error(), "on a,") {
-				t.Errorf("the event is %+v", e)
+		const (
+			failedCode = 3
+			killedCode = 137
+		)
+		crashDuringRun(t, f.dailyJobOn("a", core.JobOptions{}))
+		job := f.dailyJobOn("b", core.JobOptions{})
+		expectHistoryNewestFirst(t, job, "a interrupted")
+
+		err := job.Run(t.Context(), func(ctx context.Context) error {
+			interrupted := f.expectNewEvents("started interrupted started")[1]
+			if interrupted.Attempt != 1 || !strings.Contains(interrupted.Err.Error(), "on a,") {
+				t.Errorf("the event is %+v, want attempt 1 on host a", interrupted)
 			}
-			expectHistory(t, job, "b running", "a interrupted")
+			expectHistoryNewestFirst(t, job, "b running", "a interrupted")
+
 			lose(t, f.host("operator"), "report")
 			<-ctx.Done()
-			_ = f.daily("c", core.JobOptions{}).Run(t.Context(), func(context.Context) error { return exitError(3) })
-			return exitError(137)
-		}), core.ErrLost)
-		runs := expectHistory(t, job, "c failed", "b lost", "a interrupted")
-		if runs[0].ExitCode != 3 || runs[1].ExitCode != 0 || !strings.HasPrefix(runs[1].Error, "the lock was lost") {
-			t.Errorf("the history is %+v", runs)
+			_ = f.dailyJobOn("c", core.JobOptions{}).Run(t.Context(), func(context.Context) error { return exitError(failedCode) })
+			return exitError(killedCode)
+		})
+		expectError(t, err, core.ErrLost)
+
+		runs := expectHistoryNewestFirst(t, job, "c failed", "b lost", "a interrupted")
+		if got := runs[0].ExitCode; got != failedCode {
+			t.Errorf("the exit code of host c is %d, want %d", got, failedCode)
+		}
+		if lost := runs[1]; lost.ExitCode != 0 || !strings.HasPrefix(lost.Error, "the lock was lost") {
+			t.Errorf("the run of host b is %+v, want the loss as its cause, and no exit code", lost)
 		}
 	})
 }
 
+// The history has the newest 20 attempts. Neither a reset, another schedule nor a very long text loses one.
 func TestJobHistoryIsBounded(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
+		const (
+			kept       = 20         // see Job.History
+			attempts   = 2*kept + 5 // The storage is a ring, which wraps twice.
+			hostLength = 64         // A stored host name is cut to this length.
+		)
+		// The largest record has long texts, in characters that JSON escapes.
+		longError := errors.New(strings.Repeat("<", 999))
+		longOwner := core.Owner{Program: strings.Repeat("\u2028", 99), Host: strings.Repeat(`"`, 99), PID: math.MinInt32}
+
 		var want []string
-		// The longest texts, in characters that JSON escapes.
-		long := core.JobOptions{Owner: core.Owner{Program: strings.Repeat("\u2028", 99), Host: strings.Repeat(`"`, 99), PID: -1 << 31}, MaxTime: time.Hour}
-		for i := range 45 {
-			want = slices.Insert(want, 0, fmt.Sprint(i, " failed"))
-			job := f.daily(fmt.Sprint(i), core.JobOptions{})
-			if i%10 == 9 {
-				job, want[0] = core.NewJob(f.host(""), "report", dueEvery(time.Duration(i+1)*time.Second), &long), strings.Repeat("?", 64)+" failed"
+		for i := range attempts {
+			host := fmt.Sprint(i)
+			job := f.dailyJobOn(host, core.JobOptions{})
+			if i%10 == 9 { // Now and then the record is as large as possible, and has another schedule.
+				schedule := dueEvery(time.Duration(i+1) * time.Second)
+				job = core.NewJob(f.host(""), "report", schedule, &core.JobOptions{Owner: longOwner, MaxTime: time.Hour})
+				host = strings.Repeat("?", hostLength) // Quotes are stored as question marks.
 			}
-			_ = job.Force(t.Context(), func(context.Context) error { return errors.New(strings.Repeat("<", 999)) })
-			if i%7 == 0 {
-				expectError(t, job.Reset(t.Context()), nil)
+			_ = job.Force(t.Context(), func(context.Context) error { return longError })
+			if i%7 == 0 { // now and then
+				expectNilError(t, job.Reset(t.Context()))
 			}
-			expectHistory(t, job, want[:min(len(want), 20)]...)
-			time.Sleep(time.Hour + 1)
+			want = slices.Insert(want, 0, host+" failed")
+			expectHistoryNewestFirst(t, job, want[:min(len(want), kept)]...)
+			time.Sleep(time.Hour + time.Nanosecond) // Times with nanoseconds are the longest.
 		}
 	})
 }
 
+// A job runs although its history cannot be written. The second run fails to copy the first one
+// there, reports not_recorded, and goes on.
 func TestJobRunsWithoutItsHistory(t *testing.T) {
 	for _, failure := range []error{fs.ErrPermission, errors.New("connection reset")} {
 		inFleet(t, func(t *testing.T, f *fleet) {
 			f.fault = func(_ context.Context, m memory.Message) error {
-				if m.Op == memory.OpWriteWord && strings.Contains(m.Name, "past:") {
+				if m.Op == memory.OpWriteWord && strings.Contains(m.Name, "past:") { // The history is stored under such names.
 					return failure
 				}
 				return nil
 			}
-			job := f.daily("a", core.JobOptions{})
+			job := f.dailyJobOn("a", core.JobOptions{})
 			_ = job.Run(t.Context(), fail)
-			expectError(t, job.Run(t.Context(), succeed), nil)
-			f.expectEvents("started failed not_recorded started succeeded")
-			expectHistory(t, job, "a succeeded")
+			expectNilError(t, job.Run(t.Context(), succeed))
+			f.expectNewEvents("started failed not_recorded started succeeded")
+			expectHistoryNewestFirst(t, job, "a succeeded")
 		})
 	}
 }
 
-// The function ends during an outage that is shorter than the lease.
-func TestFinalWriteOutlastsAnOutage(t *testing.T) {
-	for name, run := range map[string]func(ctx context.Context, p core.Provider, fn func(context.Context) error) error{
-		"Job": func(ctx context.Context, p core.Provider, fn func(context.Context) error) error {
-			return core.NewJob(p, "report", core.Daily(nil), nil).Run(ctx, fn)
-		},
-		"Once": func(ctx context.Context, p core.Provider, fn func(context.Context) error) error {
-			return core.Once(ctx, p.NewLock("report"), midnight, fn)
-		},
-	} {
-		for _, cancelled := range []bool{false, true} {
-			inFleet(t, func(t *testing.T, f *fleet) {
-				var down atomic.Bool
-				f.lease, f.fault = time.Hour, func(context.Context, memory.Message) error {
-					if down.Load() {
-						return errors.New("connection refused")
-					}
-					return nil
-				}
-				ctx, cancel := context.WithCancel(t.Context())
-				defer cancel()
-				err := run(ctx, f.host("a"), func(context.Context) error {
-					down.Store(true)
-					time.AfterFunc(30*time.Minute, func() { down.Store(false) })
-					if cancelled { // A caller that wants to stop is not kept for long.
-						time.AfterFunc(time.Minute, cancel)
-					}
-					return nil
-				})
-				if cancelled != errors.Is(err, core.ErrUnavailable) || cancelled != down.Load() || !cancelled && err != nil {
-					t.Errorf("%s, cancelled %v: %v at %v", name, cancelled, err, time.Now())
-				}
-				if name == "Job" && !cancelled {
-					expectHistory(t, f.daily("b", core.JobOptions{}), "a succeeded")
-				}
-			})
-		}
-	}
-}
-
-// A fullDisk refuses writes until that time. A memory.Fault cannot, because its errors are outages.
-type fullDisk struct {
-	core.LockProvider
-	until time.Time
-}
-
-type fullLock struct {
-	core.Lock
-	disk *fullDisk
-}
-
-type fullHandle struct {
-	core.Handle
-	disk *fullDisk
-}
-
-func (d *fullDisk) NewLock(name string) core.Lock { return fullLock{d.LockProvider.NewLock(name), d} }
-
-func (l fullLock) Unwrap() core.Lock { return l.Lock }
-
-func (l fullLock) Acquire(ctx context.Context) (core.Handle, error) { return l.TryAcquire(ctx) }
-
-func (l fullLock) TryAcquire(ctx context.Context) (core.Handle, error) {
-	h, err := l.Lock.TryAcquire(ctx)
-	return fullHandle{h, l.disk}, err
-}
-
-func (h fullHandle) WriteWord(ctx context.Context, text string) error {
-	if time.Now().Before(h.disk.until) {
-		return &core.BackendError{Class: core.Refused, Err: errors.New("out of space")}
-	}
-	return core.WriteValue(ctx, h.Handle, text)
-}
-
-// The backend's disk is full when the function ends.
-func TestFinalWriteOutlastsARefusal(t *testing.T) {
-	for _, lasts := range []time.Duration{50 * time.Second, time.Hour} {
-		for _, result := range []error{nil, fs.ErrExist} {
-			inFleet(t, func(t *testing.T, f *fleet) {
-				disk, until := &fullDisk{LockProvider: f.host("a")}, time.Now().Add(lasts)
-				job := core.NewJob(disk, "report", core.Daily(nil), nil)
-				err := job.Run(t.Context(), func(context.Context) error { disk.until = until; return result })
-				switch {
-				case lasts == time.Hour:
-					if expectError(t, err, cmp.Or(result, core.ErrUnavailable)); time.Until(until) < 58*time.Minute {
-						t.Errorf("Run has returned at %v", time.Now())
-					}
-				case result == nil:
-					expectError(t, err, nil)
-					expectHistory(t, job, "a succeeded")
-				default:
-					expectHistory(t, job, "a failed")
-				}
-			})
-		}
-	}
-}
-
+// Standbys limits how many hosts wait, both during another host's run and during the retry delay after it.
+// A further host gets a StandbyError, whose Slot lets it try again later for the same day.
 func TestJobLimitsStandbys(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		opts := core.JobOptions{Standbys: 2, RetryDelay: time.Hour}
+		const (
+			standbys = 2
+			runTime  = time.Hour
+			delay    = time.Hour
+		)
+		opts := core.JobOptions{Standbys: standbys, RetryDelay: delay}
+
+		// Host a runs until its deadline, and fails. The standbys wait, and one of them will succeed.
 		var all sync.WaitGroup
 		all.Go(func() {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+			ctx, cancel := context.WithTimeout(t.Context(), runTime)
 			defer cancel()
-			_ = f.daily("a", opts).Run(ctx, func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
+			_ = f.dailyJobOn("a", opts).Run(ctx, func(ctx context.Context) error {
+				<-ctx.Done()
+				return ctx.Err()
+			})
 		})
-		for range 2 {
+		for range standbys {
 			synctest.Wait()
 			all.Go(func() {
-				if err := f.daily("standby", opts).Run(t.Context(), succeed); err != nil {
+				if err := f.dailyJobOn("standby", opts).Run(t.Context(), succeed); err != nil {
 					expectError(t, err, core.ErrDone)
 				}
 			})
 		}
+
+		// Host c is one too many during the run.
 		time.Sleep(time.Minute)
-		job, start := f.daily("c", opts), time.Now()
-		err := job.Run(t.Context(), nil)
-		crowded, ok := errors.AsType[*core.StandbyError](err)
-		if !ok || !crowded.Slot.Equal(start) || !errors.Is(err, core.ErrNotAcquired) {
-			t.Fatalf("a third standby: %v", err)
+		job := f.dailyJobOn("c", opts)
+		start := time.Now()
+		err := job.Run(t.Context(), panicIfCalled)
+		refused, ok := errors.AsType[*core.StandbyError](err)
+		if !ok || !refused.Slot.Equal(start) || !errors.Is(err, core.ErrNotAcquired) {
+			t.Fatalf("during the run the error is %v, want a StandbyError for %v", err, start)
 		}
-		time.Sleep(90 * time.Minute) // The standbys keep their wait permits during the retry delay.
-		if err := job.RunSlot(t.Context(), crowded.Slot, nil); !errors.As(err, &crowded) {
-			t.Errorf("during the delay: %v", err)
+
+		// The standbys keep their places during the retry delay.
+		time.Sleep(runTime + delay/2)
+		if err := job.RunSlot(t.Context(), refused.Slot, panicIfCalled); !errors.As(err, &refused) {
+			t.Errorf("during the delay the error is %v, want a StandbyError", err)
 		}
-		f.expectEvents("started failed")
+		f.expectNewEvents("started failed")
+
+		// Host c comes back after the success, and again when the next day is due.
 		all.Wait()
-		expectError(t, job.RunSlot(t.Context(), crowded.Slot, nil), core.ErrDone)
+		expectError(t, job.RunSlot(t.Context(), refused.Slot, panicIfCalled), core.ErrDone)
 		time.Sleep(time.Until(start.Add(24 * time.Hour)))
-		expectError(t, job.RunSlot(t.Context(), crowded.Slot, nil), core.ErrOvertaken)
-		expectHistory(t, job, "standby succeeded", "a failed")
+		expectError(t, job.RunSlot(t.Context(), refused.Slot, panicIfCalled), core.ErrOvertaken)
+		expectHistoryNewestFirst(t, job, "standby succeeded", "a failed")
 	})
 }
 
-// A standby gives up its wait permit before it runs the function. The lock may be lost meanwhile.
+// A host that has waited for the job's lock frees its place among the Standbys just before it calls the function.
+// If the lock is lost at that moment, the host acquires it again first, and that costs no attempt.
 func TestJobDoesNotStartUnderALostLock(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
+		// The lock is busy for a minute, so the job has to wait.
 		operator := f.host("operator")
-		running, err := operator.NewLock("report").Acquire(t.Context())
-		expectError(t, err, nil)
-		time.AfterFunc(time.Minute, func() { expectError(t, running.Release(t.Context()), nil) })
+		busy, err := operator.NewLock("report").Acquire(t.Context())
+		expectNilError(t, err)
+		time.AfterFunc(time.Minute, func() { expectNilError(t, busy.Release(t.Context())) })
+
 		var broken atomic.Bool
 		f.fault = func(_ context.Context, m memory.Message) error {
-			if m.Op == memory.OpRelease && strings.Contains(m.Name, "seat:") && !broken.Swap(true) {
+			freesPlace := m.Op == memory.OpRelease && strings.Contains(m.Name, "seat:") // A place is an internal lock with such a name.
+			if freesPlace && !broken.Swap(true) {
 				lose(t, operator, "report")
-				time.Sleep(time.Second)
+				time.Sleep(time.Second) // The host notices the loss.
 			}
 			return nil
 		}
-		expectError(t, f.daily("a", core.JobOptions{Standbys: 1, Attempts: 1}).Run(t.Context(), context.Cause), nil)
+		failIfLost := context.Cause // nil while the lock is held
+		expectNilError(t, f.dailyJobOn("a", core.JobOptions{Standbys: 1, Attempts: 1}).Run(t.Context(), failIfLost))
 		if !broken.Load() {
-			t.Error("the call had no wait permit")
+			t.Error("the lock was never broken, because the host has freed no place")
 		}
 	})
 }
 
-func writesRunRecord(m memory.Message) bool {
-	return m.Op == memory.OpWriteWord && strings.HasPrefix(m.Name, "\x00distlock\x00run:")
-}
-
-func TestStartWhoseReplyIsLostIsRecordedOnce(t *testing.T) {
-	inFleet(t, func(t *testing.T, f *fleet) {
-		expectError(t, f.daily("a", core.JobOptions{}).Run(t.Context(), succeed), nil)
-		time.Sleep(3 * 24 * time.Hour)
-		repaired := time.Now().Add(time.Minute)
-		f.fault = func(_ context.Context, m memory.Message) error {
-			if writesRunRecord(m) && m.Reply && time.Now().Before(repaired) {
-				return errors.New("down")
-			}
-			return nil
-		}
-		job := f.daily("b", core.JobOptions{})
-		var token uint64
-		expectError(t, job.Run(t.Context(), func(ctx context.Context) error {
-			token = core.HandleFromContext(ctx).Token()
-			return nil
-		}), nil)
-		run := expectHistory(t, job, "b succeeded", "a succeeded")[0]
-		if run.Attempt != 1 || run.Missed != 2 || run.Token != token || !run.Deadline.IsZero() {
-			t.Errorf("the run with the token %d is recorded as %+v", token, run)
-		}
-	})
-}
-
-func TestEndThatCannotBeRecordedIsReported(t *testing.T) {
-	inFleet(t, func(t *testing.T, f *fleet) {
-		var ran atomic.Bool
-		f.fault = func(_ context.Context, m memory.Message) error {
-			if writesRunRecord(m) && ran.Load() {
-				return fs.ErrPermission
-			}
-			return nil
-		}
-		expectError(t, f.daily("a", core.JobOptions{}).Run(t.Context(), func(context.Context) error {
-			ran.Store(true)
-			return nil
-		}), nil)
-		expectError(t, f.expectEvents("started not_recorded succeeded")[1].Err, fs.ErrPermission)
-	})
-}
-
+// A shutdown cuts the run of 01:00 short. Even with catching up turned off, a loop that begins in the same hour repeats
+// that run. A loop that begins after 02:00 reports it as given up.
 func TestRunThatAShutdownEndsIsTakenOverOrGivenUp(t *testing.T) {
-	for gap, want := range map[time.Duration]string{time.Minute: "started succeeded started succeeded", time.Hour + time.Minute: "given_up missed started succeeded"} {
+	for _, test := range []struct {
+		downtime   time.Duration
+		wantEvents string
+	}{
+		// Host b begins at 01:06, and runs for 01:00 and 02:00.
+		{downtime: time.Minute, wantEvents: "started succeeded started succeeded"},
+		// Host b begins at 02:06. At 03:00 it gives up 01:00, reports 02:00 as missed, and runs.
+		{downtime: time.Hour + time.Minute, wantEvents: "given_up missed started succeeded"},
+	} {
 		inFleet(t, func(t *testing.T, f *fleet) {
 			noCatchUp := core.JobOptions{CatchUp: -1}
-			time.Sleep(30 * time.Minute)
-			stop := startLoop(t, f.hourly("a", noCatchUp), workTenMinutes)
-			time.Sleep(35 * time.Minute)
+			sleepUntil(t, "2000-01-01T00:30:00Z")
+			stop := startLoop(t, f.hourlyJobOn("a", noCatchUp), workTenMinutes)
+			sleepUntil(t, "2000-01-01T01:05:00Z")
 			stop()
-			f.expectEvents("started failed")
-			time.Sleep(gap)
-			defer startLoop(t, f.hourly("b", noCatchUp), succeed)()
+			f.expectNewEvents("started failed")
+
+			time.Sleep(test.downtime)
+			defer startLoop(t, f.hourlyJobOn("b", noCatchUp), succeed)()
 			time.Sleep(time.Hour)
-			f.expectEvents(want)
+			f.expectNewEvents(test.wantEvents)
 		})
 	}
 }

@@ -13,193 +13,236 @@ import (
 	"github.com/distlock/distlock-go/core/driver"
 )
 
-// A steeredBackend lets a test see and fail the calls on the locks whose names contain a text. Each hook may be nil.
-type steeredBackend struct {
+// A hookedBackend lets a test see and fail the calls on the locks whose names contain a text. Each hook may be nil.
+type hookedBackend struct {
 	core.LockProvider
-	contains string
+	onlyNames string // a part of the names; "" matches all locks
 
-	acquires   []func(context.Context) error // each precedes one call of Acquire
-	write      func() error                  // precedes each write under a hold
-	swap       func()                        // is called for each write without a hold, which is never confirmed
-	awaitPause func()                        // makes the backend one that pauses after a failover
+	beforeAcquires []func(context.Context) error // each precedes one call of Acquire
+	beforeWrite    func() error                  // precedes each write under a hold
+	onSwap         func()                        // is called for each write without a hold, which is never confirmed
+	awaitPause     func()                        // makes the backend one that pauses after a failover
 }
 
-func (b *steeredBackend) NewLock(name string) core.Lock {
+func (b *hookedBackend) NewLock(name string) core.Lock {
 	lock := b.LockProvider.NewLock(name)
-	if !strings.Contains(name, b.contains) {
+	if !strings.Contains(name, b.onlyNames) {
 		return lock
 	}
-	return steeredLock{lock, b}
+	return hookedLock{lock, b}
 }
 
-type steeredLock struct {
+type hookedLock struct {
 	core.Lock
-	backend *steeredBackend
+	backend *hookedBackend
 }
 
-func (l steeredLock) Unwrap() core.Lock { return l.Lock }
+func (l hookedLock) Unwrap() core.Lock { return l.Lock }
 
-func (l steeredLock) Identity() core.Identity {
+func (l hookedLock) Identity() core.Identity {
 	id := l.Lock.(core.Identified).Identity()
 	if l.backend.awaitPause != nil {
-		id.Provider = steeredEngine{id.Provider.(*driver.Engine), l.backend}
+		id.Provider = hookedEngine{id.Provider.(*driver.Engine), l.backend}
 	}
 	return id
 }
 
-func (l steeredLock) Acquire(ctx context.Context) (core.Handle, error) {
-	if hooks := l.backend.acquires; len(hooks) > 0 {
-		l.backend.acquires = hooks[1:]
+func (l hookedLock) Acquire(ctx context.Context) (core.Handle, error) {
+	if hooks := l.backend.beforeAcquires; len(hooks) > 0 {
+		l.backend.beforeAcquires = hooks[1:]
 		if err := hooks[0](ctx); err != nil {
 			return nil, err
 		}
 	}
-	return l.steer(l.Lock.Acquire(ctx))
+	return l.withWriteHook(l.Lock.Acquire(ctx))
 }
 
-func (l steeredLock) TryAcquire(ctx context.Context) (core.Handle, error) {
-	return l.steer(l.Lock.TryAcquire(ctx))
+func (l hookedLock) TryAcquire(ctx context.Context) (core.Handle, error) {
+	return l.withWriteHook(l.Lock.TryAcquire(ctx))
 }
 
-func (l steeredLock) steer(h core.Handle, err error) (core.Handle, error) {
-	if err != nil || l.backend.write == nil {
+func (l hookedLock) withWriteHook(h core.Handle, err error) (core.Handle, error) {
+	if err != nil || l.backend.beforeWrite == nil {
 		return h, err
 	}
-	return steeredHandle{h, l.backend}, nil
+	return hookedHandle{h, l.backend}, nil
 }
 
-func (l steeredLock) SwapsValues() bool { return l.backend.swap != nil }
+func (l hookedLock) SwapsValues() bool { return l.backend.onSwap != nil }
 
-func (l steeredLock) SwapValue(context.Context, string, uint64, string) bool {
-	l.backend.swap()
+func (l hookedLock) SwapValue(context.Context, string, uint64, string) bool {
+	l.backend.onSwap()
 	return false
 }
 
-type steeredHandle struct {
+type hookedHandle struct {
 	core.Handle
-	backend *steeredBackend
+	backend *hookedBackend
 }
 
-func (h steeredHandle) Unwrap() core.Handle { return h.Handle }
+func (h hookedHandle) Unwrap() core.Handle { return h.Handle }
 
-func (h steeredHandle) WriteWord(ctx context.Context, text string) error {
-	if err := h.backend.write(); err != nil {
+func (h hookedHandle) WriteWord(ctx context.Context, text string) error {
+	if err := h.backend.beforeWrite(); err != nil {
 		return err
 	}
 	return core.WriteValue(ctx, h.Handle, text)
 }
 
-type steeredEngine struct {
+type hookedEngine struct {
 	*driver.Engine
-	backend *steeredBackend
+	backend *hookedBackend
 }
 
-func (e steeredEngine) AwaitPause(context.Context) bool {
+func (e hookedEngine) AwaitPause(context.Context) bool {
 	e.backend.awaitPause()
 	return true
 }
 
+// timeOutInOutage returns the error of an acquire whose time has run out while the backend was unavailable.
 func timeOutInOutage(context.Context) error {
 	return fmt.Errorf("%w: %w", core.ErrUnavailable, context.DeadlineExceeded)
 }
 
+// refuseThePassword returns the error of a refused login.
 func refuseThePassword(context.Context) error {
 	return &core.BackendError{Class: core.Denied, Err: errors.New("wrong password")}
 }
 
-// The unconfirmed write may still arrive, and only a hold shuts it out.
+// A job first tries to write its run record by compare-and-swap, without the record's lock. If that is not confirmed,
+// it may still arrive late, and only a hold shuts it out. So every further try is a write under the lock.
 func TestJobDoesNotSwapItsRecordAfterAnUnconfirmedWrite(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		var steps []string
-		next := core.ErrLost
-		b := &steeredBackend{LockProvider: f.host("a"), contains: "\x00run:"}
-		b.swap = func() { steps = append(steps, "swap") }
-		b.write = func() error {
+		b := &hookedBackend{LockProvider: f.host("a"), onlyNames: "\x00run:"} // the run record
+		// The fake never confirms a swap, and its first write under the lock fails.
+		b.onSwap = func() { steps = append(steps, "swap") }
+		writeErr := core.ErrLost
+		b.beforeWrite = func() error {
 			steps = append(steps, "write")
-			err := next
-			next = nil
+			err := writeErr
+			writeErr = nil
 			return err
 		}
-		expectError(t, core.NewJob(b, "report", core.Daily(nil), nil).Run(t.Context(), func(context.Context) error {
-			if got := strings.Join(steps, ","); got != "swap,write,write" {
-				t.Errorf("the steps before the run are %q", got)
+		err := core.NewJob(b, "report", core.Daily(time.UTC), nil).Run(t.Context(), func(context.Context) error {
+			if got, want := strings.Join(steps, ","), "swap,write,write"; got != want {
+				t.Errorf("the steps before the run are %q, want %q", got, want)
 			}
 			return nil
-		}), nil)
+		})
+		expectNilError(t, err)
 	})
 }
 
-// The second wait is not too short for a reply, and has no limit if the first had none.
+// After a failover a backend grants no lock for a while. If that pause has used up a job's wait, the job
+// waits for the end of the pause, and then for the lock once more.
 func TestJobWaitsOnceMoreAfterAFailover(t *testing.T) {
-	for limit, grantTakes := range map[time.Duration]time.Duration{time.Millisecond: time.Second, 0: time.Hour} {
+	const leastSecondWait = 2 * time.Second // minWaitAfterPause
+	for _, test := range []struct{ wait, grantTakes time.Duration }{
+		{wait: time.Millisecond, grantTakes: leastSecondWait / 2}, // A short wait is lengthened.
+		{wait: 0, grantTakes: time.Hour},                          // A wait without a limit gets none.
+	} {
 		inFleet(t, func(t *testing.T, f *fleet) {
-			b := &steeredBackend{LockProvider: f.host("a"), awaitPause: func() { time.Sleep(time.Minute) }}
-			b.acquires = append(b.acquires, timeOutInOutage, func(ctx context.Context) error { return driver.Sleep(ctx, grantTakes) })
-			expectError(t, core.NewJob(b, "report", core.Daily(nil), &core.JobOptions{Wait: limit}).Run(t.Context(), succeed), nil)
+			grantSlowly := func(ctx context.Context) error { return driver.Sleep(ctx, test.grantTakes) }
+			b := &hookedBackend{LockProvider: f.host("a"), awaitPause: func() { time.Sleep(time.Minute) }}
+			b.beforeAcquires = append(b.beforeAcquires, timeOutInOutage, grantSlowly) // the first acquire, and the second
+			job := core.NewJob(b, "report", core.Daily(time.UTC), &core.JobOptions{Wait: test.wait})
+			expectNilError(t, job.Run(t.Context(), succeed))
 		})
 	}
 }
 
+// The backend is unavailable until the next day's run is due. The call then fails with ErrOvertaken, and does
+// not go on to wait for the pause that follows a failover.
 func TestAnOvertakenJobDoesNotWaitForAFailover(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		b := &steeredBackend{LockProvider: f.host("a"), awaitPause: func() { t.Error("the call waits for the pause") }}
-		b.acquires = append(b.acquires, func(ctx context.Context) error {
-			<-ctx.Done()
+		b := &hookedBackend{LockProvider: f.host("a"), awaitPause: func() { t.Error("the call waits for the pause") }}
+		b.beforeAcquires = append(b.beforeAcquires, func(ctx context.Context) error {
+			<-ctx.Done() // The job ends its wait when the next day is due.
 			return timeOutInOutage(ctx)
 		})
-		expectError(t, core.NewJob(b, "report", core.Daily(nil), nil).Run(t.Context(), succeed), core.ErrOvertaken)
+		expectError(t, core.NewJob(b, "report", core.Daily(time.UTC), nil).Run(t.Context(), succeed), core.ErrOvertaken)
 	})
 }
 
+// A refused login ends a new call at once. But a call that has had the lock, and has then waited for
+// the retry delay of another host's failure, knows that its password has worked. It tries again, and runs the job.
 func TestJobWaitsOutAMistakeAfterARetryDelay(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		_ = f.daily("a", core.JobOptions{}).Run(t.Context(), fail)
-		b := &steeredBackend{LockProvider: f.host("b")}
-		job := core.NewJob(b, "report", core.Daily(nil), &core.JobOptions{RetryDelay: time.Hour})
+		const delay = time.Hour
+		_ = f.dailyJobOn("a", core.JobOptions{}).Run(t.Context(), fail)
 		start := time.Now()
+
+		// The backend refuses one acquire: the first after the delay.
+		b := &hookedBackend{LockProvider: f.host("b")}
 		var refuseAfterDelay func(context.Context) error
 		refuseAfterDelay = func(ctx context.Context) error {
-			if time.Since(start) >= time.Hour {
+			if time.Since(start) >= delay {
 				return refuseThePassword(ctx)
 			}
-			b.acquires = append(b.acquires, refuseAfterDelay)
+			b.beforeAcquires = append(b.beforeAcquires, refuseAfterDelay) // Each hook is used only once.
 			return nil
 		}
-		b.acquires = append(b.acquires, refuseAfterDelay)
-		expectError(t, job.Run(t.Context(), succeed), nil)
+		b.beforeAcquires = append(b.beforeAcquires, refuseAfterDelay)
+
+		job := core.NewJob(b, "report", core.Daily(time.UTC), &core.JobOptions{RetryDelay: delay})
+		expectNilError(t, job.Run(t.Context(), succeed))
 	})
 }
 
+// A command fails, and the login may not store its output. The observer gets the cause in the event not_recorded.
 func TestJobReportsOutputThatWasNotStored(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		b := &steeredBackend{LockProvider: f.host("a"), contains: "\x00output:", write: func() error { return fs.ErrPermission }}
-		_ = core.NewJob(b, "report", core.Daily(nil), nil).Run(t.Context(), func(context.Context) error { return printedError("no such table") })
-		expectError(t, f.expectEvents("started not_recorded failed")[1].Err, fs.ErrPermission)
+		b := &hookedBackend{
+			LockProvider: f.host("a"),
+			onlyNames:    "\x00output:", // the internal lock that stores the output
+			beforeWrite:  func() error { return fs.ErrPermission },
+		}
+		job := core.NewJob(b, "report", core.Daily(time.UTC), nil)
+		_ = job.Run(t.Context(), func(context.Context) error { return printedError("no such table") })
+		notRecorded := f.expectNewEvents("started not_recorded failed")[1]
+		expectError(t, notRecorded.Err, fs.ErrPermission)
 	})
 }
 
+// A job whose name is too long for the list of jobs runs, and writes nothing to that list.
 func TestAJobWithAVeryLongNameLeavesTheListAlone(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		b := &steeredBackend{LockProvider: f.host("a"), contains: "\x00jobs", write: func() error {
+		const maxListedName = 1000                                            // bytes; see ListJobs
+		b := &hookedBackend{LockProvider: f.host("a"), onlyNames: "\x00jobs"} // the internal locks of the list
+		b.beforeWrite = func() error {
 			t.Error("the list is written")
 			return nil
-		}}
-		expectError(t, core.NewJob(b, strings.Repeat("n", 1001), core.Daily(nil), nil).Run(t.Context(), succeed), nil)
+		}
+		job := core.NewJob(b, strings.Repeat("n", maxListedName+1), core.Daily(time.UTC), nil)
+		expectNilError(t, job.Run(t.Context(), succeed))
 	})
 }
 
+// The function succeeds, but the write that marks it as done fails. The error of Once has the cause, and is never
+// Retryable, because a retry would repeat the work. It matches ErrUnavailable only if the write has got no reply.
 func TestAFailedFinalWriteIsAnOutageOnlyWithoutAReply(t *testing.T) {
-	lostInOutage := fmt.Errorf("%w: %w", core.ErrLost, core.ErrUnavailable)
-	for cause, outage := range map[error]bool{context.Canceled: true, lostInOutage: false, fs.ErrExist: false} {
+	for _, test := range []struct {
+		cause           error
+		wantUnavailable bool
+	}{
+		{cause: context.Canceled, wantUnavailable: true},                 // The write's own time limit has cancelled it.
+		{cause: fmt.Errorf("%w: %w", core.ErrLost, core.ErrUnavailable)}, // This is reported as a lost lock.
+		{cause: fs.ErrExist}, // any other reply
+	} {
 		inFleet(t, func(t *testing.T, f *fleet) {
 			var writeErr error
-			b := &steeredBackend{LockProvider: f.host("a"), write: func() error { return writeErr }}
+			b := &hookedBackend{LockProvider: f.host("a"), beforeWrite: func() error { return writeErr }}
 			err := core.Once(t.Context(), b.NewLock("report"), midnight, func(context.Context) error {
-				writeErr = cause
+				writeErr = test.cause
 				return nil
 			})
-			if !errors.Is(err, cause) || errors.Is(err, core.ErrUnavailable) != outage || core.Retryable(err) {
-				t.Errorf("after %q the error is %v", cause, err)
+			expectError(t, err, test.cause)
+			if got := errors.Is(err, core.ErrUnavailable); got != test.wantUnavailable {
+				t.Errorf("%q matches ErrUnavailable: %v, want %v", err, got, test.wantUnavailable)
+			}
+			if core.Retryable(err) {
+				t.Errorf("%q is Retryable", err)
 			}
 		})
 	}

@@ -11,174 +11,232 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
+// A start belongs to the last due time, unless the next one is at most five minutes away and also nearer.
 func TestSlotOfAStart(t *testing.T) {
-	for _, test := range []struct{ gap, start, slot time.Duration }{
-		{24 * time.Hour, 13 * time.Hour, 0},
-		{24 * time.Hour, 24*time.Hour - 5*time.Minute - 1, 0},
-		{24 * time.Hour, 24*time.Hour - 5*time.Minute, 24 * time.Hour},
-		{time.Minute, 30 * time.Second, 0},
-		{time.Minute, 31 * time.Second, time.Minute},
+	const (
+		day      = 24 * time.Hour
+		maxEarly = 5 * time.Minute // see SlotAt
+	)
+	base := midnight.Truncate(day) // a due time of both schedules; start and wantSlot count from it
+	for _, test := range []struct{ every, start, wantSlot time.Duration }{
+		{every: day, start: 13 * time.Hour, wantSlot: 0},
+		{every: day, start: day - maxEarly - time.Nanosecond, wantSlot: 0},
+		{every: day, start: day - maxEarly, wantSlot: day},
+		{every: time.Minute, start: 30 * time.Second, wantSlot: 0},
+		{every: time.Minute, start: 31 * time.Second, wantSlot: time.Minute},
 	} {
-		base := midnight.Truncate(24 * time.Hour)
-		if got := core.SlotAt(dueEvery(test.gap), base.Add(test.start)).Sub(base); got != test.slot {
-			t.Errorf("%+v: the slot is at %v", test, got)
+		if got := core.SlotAt(dueEvery(test.every), base.Add(test.start)).Sub(base); got != test.wantSlot {
+			t.Errorf("due every %v, a start at %v has the slot %v, want %v", test.every, test.start, got, test.wantSlot)
 		}
 	}
 }
 
+// A start that finds the job done, and comes more than Grace after the due time, suggests a wrong schedule.
+// So its error also matches ErrNotDue.
 func TestJobSaysThatALateStartWasNotDue(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		job := core.NewJob(f.host("a"), "report", dueEvery(24*time.Hour), &core.JobOptions{Grace: time.Hour})
-		expectError(t, job.Run(t.Context(), succeed), nil)
-		for _, notDue := range []bool{false, true} {
-			time.Sleep(time.Hour)
-			if err := job.Run(t.Context(), nil); !errors.As(err, new(*core.DoneError)) || errors.Is(err, core.ErrNotDue) != notDue {
-				t.Errorf("at %v: %v", time.Now(), err)
+		const grace = time.Hour
+		due := time.Now() // midnight
+		job := core.NewJob(f.host("a"), "report", dueEvery(24*time.Hour), &core.JobOptions{Grace: grace})
+		expectNilError(t, job.Run(t.Context(), succeed))
+		for _, late := range []time.Duration{grace, 2 * grace} {
+			time.Sleep(time.Until(due.Add(late)))
+			err := job.Run(t.Context(), panicIfCalled)
+			wantNotDue := late > grace
+			if !errors.As(err, new(*core.DoneError)) || errors.Is(err, core.ErrNotDue) != wantNotDue {
+				t.Errorf("%v late, the error is %v; want a DoneError, with ErrNotDue: %v", late, err, wantNotDue)
 			}
 		}
 	})
 }
 
+// A job that has run at midnight is overdue when Grace has passed after the next midnight. A monitor
+// sees that without knowing the schedule.
 func TestJobGrace(t *testing.T) {
-	for schedule, overdue := range map[core.Schedule][2]time.Duration{
-		dueEvery(24 * time.Hour): {24*time.Hour + 5*time.Minute, 26 * time.Hour},
-		core.Daily(nil):          {48 * time.Hour, 26 * time.Hour},
+	const day = 24 * time.Hour
+	for _, test := range []struct {
+		schedule            core.Schedule
+		grace, overdueAfter time.Duration
+	}{
+		{schedule: dueEvery(day), overdueAfter: day + 5*time.Minute}, // the default for due times
+		{schedule: core.Daily(time.UTC), overdueAfter: day + day},    // the default for a period: all of it
+		{schedule: dueEvery(day), grace: 2 * time.Hour, overdueAfter: day + 2*time.Hour},
+		{schedule: core.Daily(time.UTC), grace: 2 * time.Hour, overdueAfter: day + 2*time.Hour},
 	} {
-		for i, grace := range []time.Duration{0, 2 * time.Hour} {
-			inFleet(t, func(t *testing.T, f *fleet) {
-				expectError(t, core.NewJob(f.host("a"), "report", schedule, &core.JobOptions{Grace: grace}).Run(t.Context(), succeed), nil)
-				monitor := core.NewJob(f.host("monitor"), "report", nil, nil)
-				time.Sleep(overdue[i])
-				expectProblem(t, monitor, "")
-				time.Sleep(time.Second)
-				expectProblem(t, monitor, "overdue since")
-			})
-		}
+		inFleet(t, func(t *testing.T, f *fleet) {
+			job := core.NewJob(f.host("a"), "report", test.schedule, &core.JobOptions{Grace: test.grace})
+			expectNilError(t, job.Run(t.Context(), succeed))
+			monitor := core.NewJob(f.host("monitor"), "report", nil, nil)
+			time.Sleep(test.overdueAfter)
+			expectHealthy(t, monitor)
+			time.Sleep(time.Second)
+			expectProblem(t, monitor, "overdue since")
+		})
 	}
 }
 
+// A change of a job's schedule is reported once, and is healthy. If the former schedule comes back, two are
+// in use, and the job is unhealthy until one of them misses a start. The test begins at midnight.
 func TestJobNoticesAnotherSchedule(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		ctx, p := t.Context(), f.host("a")
-		hourly, daily := core.NewJob(p, "backup", dueEvery(time.Hour), nil), core.NewJob(p, "backup", dueEvery(24*time.Hour), nil)
-		expectError(t, hourly.Run(ctx, succeed), nil)
+		ctx := t.Context()
+		p := f.host("a")
+		hourly := core.NewJob(p, "backup", dueEvery(time.Hour), nil)
+		daily := core.NewJob(p, "backup", dueEvery(24*time.Hour), nil)
+		expectNilError(t, hourly.Run(ctx, succeed))
 
-		// The schedule is changed. That is reported once, and the job is no longer due each hour.
-		if err := daily.Run(ctx, nil); !errors.Is(err, core.ErrDone) || !errors.Is(err, core.ErrOtherSchedule) {
-			t.Errorf("the first start by the new schedule: %v", err)
-		}
-		expectError(t, f.expectEvents("started succeeded schedule_differs skipped")[2].Err, core.ErrOtherSchedule)
-		expectError(t, daily.Run(ctx, nil), core.ErrDone)
-		f.expectEvents("skipped")
+		// The schedule is changed, so the job is no longer due each hour.
+		err := daily.Run(ctx, panicIfCalled)
+		expectError(t, err, core.ErrDone)
+		expectError(t, err, core.ErrOtherSchedule)
+		differs := f.expectNewEvents("started succeeded schedule_differs skipped")[2]
+		expectError(t, differs.Err, core.ErrOtherSchedule)
+		expectError(t, daily.Run(ctx, panicIfCalled), core.ErrDone)
+		f.expectNewEvents("skipped")
 		time.Sleep(3 * time.Hour)
-		expectProblem(t, daily, "")
+		expectHealthy(t, daily)
 
-		// The former schedule is still in use. Its further attempts and slots do not hide that.
+		// The former schedule is still in use. Its further attempts and runs do not hide that.
 		_ = hourly.Run(ctx, fail)
-		expectError(t, hourly.Run(ctx, succeed), nil)
-		f.expectEvents("schedule_differs started failed started succeeded")
-		expectProblem(t, daily, "two schedules")
-		for hour := 4; hour <= 25; hour++ {
+		expectNilError(t, hourly.Run(ctx, succeed))
+		f.expectNewEvents("schedule_differs started failed started succeeded")
+		nextDailyStart := dueEvery(24 * time.Hour).Next(time.Now())
+		for !time.Now().After(nextDailyStart) {
 			expectProblem(t, daily, "two schedules")
 			time.Sleep(time.Hour)
-			expectError(t, hourly.Run(ctx, succeed), nil)
+			expectNilError(t, hourly.Run(ctx, succeed))
 		}
-		expectProblem(t, daily, "") // The daily start has not come.
+		expectHealthy(t, daily) // The daily start has not come.
 	})
 }
 
+// One host starts a job each hour, and another starts it once a day. From the first daily start on, the
+// status says so all the time: the many hourly runs in between do not hide the daily schedule.
 func TestJobNoticesARareSchedule(t *testing.T) {
-	for _, rare := range []core.Schedule{core.Daily(nil), dueEvery(24 * time.Hour)} {
+	const (
+		days      = 4
+		dailyHour = 7
+	)
+	for _, rare := range []core.Schedule{core.Daily(time.UTC), dueEvery(24 * time.Hour)} {
 		inFleet(t, func(t *testing.T, f *fleet) {
-			often := core.NewJob(f.host("a"), "report", dueEvery(time.Hour), nil)
-			for hour := range 4 * 24 {
-				expectError(t, often.Run(t.Context(), succeed), nil)
-				if hour%24 == 7 {
-					expectError(t, core.NewJob(f.host("b"), "report", rare, nil).Run(t.Context(), nil), core.ErrOtherSchedule)
+			hourly := core.NewJob(f.host("a"), "report", dueEvery(time.Hour), nil)
+			for hour := range days * 24 {
+				expectNilError(t, hourly.Run(t.Context(), succeed))
+				if hour%24 == dailyHour {
+					daily := core.NewJob(f.host("b"), "report", rare, nil)
+					expectError(t, daily.Run(t.Context(), panicIfCalled), core.ErrOtherSchedule)
 				}
-				if time.Sleep(time.Hour); hour > 7 {
-					expectProblem(t, often, "two schedules")
+				time.Sleep(time.Hour)
+				if hour > dailyHour {
+					expectProblem(t, hourly, "two schedules")
 				}
 			}
 		})
 	}
 }
 
-// One start by another schedule is over when it is not repeated. The job need not run for that.
+// A monthly job is started once with a daily schedule. The problem "two schedules" ends by itself when that
+// start is not repeated a day later, although the job does not run meanwhile.
 func TestJobForgetsAStrayStart(t *testing.T) {
-	const day = 24 * time.Hour
+	const (
+		day   = 24 * time.Hour
+		grace = 5 * time.Minute // the default of JobOptions.Grace
+	)
 	inFleet(t, func(t *testing.T, f *fleet) {
-		job, stray := core.NewJob(f.host("a"), "report", core.Monthly(nil), nil), core.NewJob(f.host("b"), "report", dueEvery(day), nil)
-		expectError(t, job.Run(t.Context(), succeed), nil)
+		job := core.NewJob(f.host("a"), "report", core.Monthly(nil), nil)
+		stray := core.NewJob(f.host("b"), "report", dueEvery(day), nil)
+		expectNilError(t, job.Run(t.Context(), succeed))
 		time.Sleep(time.Hour)
-		expectError(t, stray.Run(t.Context(), nil), core.ErrOtherSchedule)
-		expectError(t, job.Run(t.Context(), nil), core.ErrOtherSchedule)
-		time.Sleep(day + 5*time.Minute)
+		expectError(t, stray.Run(t.Context(), panicIfCalled), core.ErrOtherSchedule)
+		expectError(t, job.Run(t.Context(), panicIfCalled), core.ErrOtherSchedule)
+
+		time.Sleep(day + grace)
 		expectProblem(t, job, "two schedules")
 		time.Sleep(time.Second)
-		expectProblem(t, job, "")
+		expectHealthy(t, job)
 	})
 }
 
+// A forced run clears the problem "two schedules" at once, whichever schedule has made the last start.
 func TestJobForceEndsTwoSchedules(t *testing.T) {
-	for starts := 3; starts <= 4; starts++ { // Either schedule has made the last start.
+	for _, dailyIsLast := range []bool{false, true} {
 		inFleet(t, func(t *testing.T, f *fleet) {
 			p := f.host("a")
-			jobs := []*core.Job{core.NewJob(p, "report", dueEvery(time.Hour), nil), core.NewJob(p, "report", core.Daily(nil), nil)}
-			for i := range starts {
-				_ = jobs[i%2].Run(t.Context(), succeed)
+			hourly := core.NewJob(p, "report", dueEvery(time.Hour), nil)
+			daily := core.NewJob(p, "report", core.Daily(time.UTC), nil)
+			starts := []*core.Job{hourly, daily, hourly}
+			if dailyIsLast {
+				starts = append(starts, daily)
 			}
-			expectProblem(t, jobs[0], "two schedules")
-			expectError(t, jobs[0].Force(t.Context(), succeed), nil)
-			expectProblem(t, jobs[0], "")
+			for _, job := range starts {
+				_ = job.Run(t.Context(), succeed)
+			}
+			expectProblem(t, hourly, "two schedules")
+
+			expectNilError(t, hourly.Force(t.Context(), succeed))
+			expectHealthy(t, hourly)
 		})
 	}
 }
 
-// The next due time is done although it is hours away, by a wrong clock or by a released version.
+// At 15:00 the coming midnight is marked as done already. Force undoes that, so the job runs at midnight.
+// The cause is a wrong clock, or an older version of the library, which took the nearest due time for a start.
 func TestJobForceUndoesTheNearestSlot(t *testing.T) {
-	for _, want := range []error{core.ErrFutureSlot, core.ErrDone} {
-		inFleet(t, func(t *testing.T, f *fleet) {
-			ctx, p, due := t.Context(), f.host("a"), time.Now().Add(24*time.Hour)
-			job := core.NewJob(p, "a", dueEvery(24*time.Hour), nil)
-			if time.Sleep(15 * time.Hour); errors.Is(want, core.ErrDone) {
-				storeOldRun(t, p, "2000-01-02T00:00:00Z", "2000-01-03T00:00:00Z")
-			} else {
-				wrong := &core.JobOptions{Now: func() time.Time { return due }}
-				expectError(t, core.NewJob(p, "a", dueEvery(24*time.Hour), wrong).Run(ctx, succeed), nil)
-				expectProblem(t, job, "blocked")
-			}
-			expectError(t, job.Run(ctx, nil), want)
-			expectError(t, job.Force(ctx, succeed), nil)
-			if s := expectProblem(t, job, ""); !s.OverdueAt.Equal(due.Add(5 * time.Minute)) {
-				t.Errorf("the job is overdue at %v", s.OverdueAt)
-			}
-			time.Sleep(time.Until(due))
-			expectError(t, job.Run(ctx, succeed), nil)
+	const grace = 5 * time.Minute // the default of JobOptions.Grace
+	for _, cause := range []string{"wrong clock", "older version"} {
+		t.Run(cause, func(t *testing.T) {
+			inFleet(t, func(t *testing.T, f *fleet) {
+				ctx := t.Context()
+				p := f.host("a")
+				due := time.Now().Add(24 * time.Hour)
+				job := core.NewJob(p, "a", dueEvery(24*time.Hour), nil)
+				sleepUntil(t, "2000-01-01T15:00:00Z")
+				if cause == "older version" {
+					storeOldRun(t, p, "2000-01-02T00:00:00Z", "2000-01-03T00:00:00Z")
+					expectError(t, job.Run(ctx, panicIfCalled), core.ErrDone)
+				} else {
+					wrong := &core.JobOptions{Now: func() time.Time { return due }}
+					expectNilError(t, core.NewJob(p, "a", dueEvery(24*time.Hour), wrong).Run(ctx, succeed))
+					expectProblem(t, job, "blocked")
+					expectError(t, job.Run(ctx, panicIfCalled), core.ErrFutureSlot)
+				}
+
+				expectNilError(t, job.Force(ctx, succeed))
+				if got, want := expectHealthy(t, job).OverdueAt, due.Add(grace); !got.Equal(want) {
+					t.Errorf("the job is overdue at %v, want %v", got, want)
+				}
+				time.Sleep(time.Until(due))
+				expectNilError(t, job.Run(ctx, succeed))
+			})
 		})
 	}
 }
 
+// Hosts in UTC and in Tokyo take turns at a daily job, each at its own midnight. The second start may be
+// a change of the schedule. From the third on, the job is unhealthy, because two schedules are in use.
 func TestJobNoticesTwoZones(t *testing.T) {
 	tokyo, _ := time.LoadLocation("Asia/Tokyo")
 	inFleet(t, func(t *testing.T, f *fleet) {
-		for i := range 6 {
-			schedule := core.Daily([]*time.Location{time.UTC, tokyo}[i%2])
+		for i, zone := range []*time.Location{time.UTC, tokyo, time.UTC, tokyo, time.UTC, tokyo} {
+			schedule := core.Daily(zone)
 			job := core.NewJob(f.host("a"), "report", schedule, nil)
 			time.Sleep(time.Until(schedule.Next(time.Now())))
-			expectError(t, job.Run(t.Context(), succeed), nil)
-			if s, _ := job.Status(t.Context()); s.TwoSchedules != (i >= 2) || s.Healthy() == s.TwoSchedules {
-				t.Errorf("after start %d: %+v", i, s)
+			expectNilError(t, job.Run(t.Context(), succeed))
+			starts := i + 1
+			want := starts >= 3
+			if s, _ := job.Status(t.Context()); s.TwoSchedules != want || s.Healthy() == want {
+				t.Errorf("after %d starts the status is %+v; want TwoSchedules and unhealthy: %v", starts, s, want)
 			}
 		}
 	})
 }
 
-// twoTicks is all that the adapter of a scheduler knows of its schedule.
+// twoTicks is all that the adapter of a scheduler knows of its schedule: the present tick and the next, which may be zero.
 type twoTicks [2]time.Time
 
 func (s twoTicks) Next(t time.Time) time.Time { return dueTimes(s[:]).Next(t) }
 
+// dueTimes is a schedule that is due at these times, which are in order, and never again.
 type dueTimes []time.Time
 
 func (s dueTimes) Next(t time.Time) time.Time {
@@ -190,6 +248,8 @@ func (s dueTimes) Next(t time.Time) time.Time {
 	return time.Time{}
 }
 
+// The adapter of a scheduler knows only the present tick and the next. Two hosts may disagree a little about the
+// next one. That is not reported as another schedule: one host runs the job, and the other skips it.
 func TestJobDoesNotCompareTicks(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		for range 3 {
@@ -197,13 +257,13 @@ func TestJobDoesNotCompareTicks(t *testing.T) {
 			for _, gap := range []time.Duration{time.Hour, 61 * time.Minute} {
 				_ = core.NewJob(f.host("a"), "report", twoTicks{slot, slot.Add(gap)}, nil).RunSlot(t.Context(), slot, succeed)
 			}
-			f.expectEvents("started succeeded skipped")
+			f.expectNewEvents("started succeeded skipped")
 			time.Sleep(time.Hour)
 		}
 	})
 }
 
-// offsetTicks are those of a scheduler that ticks at an interval from its own start.
+// offsetTicks are those of a scheduler that ticks at an interval from its own start, so each host has another offset.
 type offsetTicks struct {
 	twoTicks
 	interval time.Duration
@@ -213,61 +273,76 @@ func (s offsetTicks) HasSlot(slot, next time.Time) bool {
 	return next.Truncate(s.interval).Sub(slot) == s.interval
 }
 
+// Some schedulers tick at an interval from their own start, so hosts start the run of midnight at different times.
+// Such a start is neither late nor of another schedule, unless its interval differs.
 func TestJobComparesTicksWithAnOffset(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		slot := time.Now()
-		for i, interval := range []time.Duration{time.Hour, time.Hour, 24 * time.Hour} {
-			time.Sleep(10 * time.Minute)
-			ticks := offsetTicks{twoTicks{slot, time.Now().Add(interval)}, interval}
-			err := core.NewJob(f.host("a"), "report", ticks, nil).RunSlot(t.Context(), slot, succeed)
-			if errors.Is(err, core.ErrNotDue) || errors.Is(err, core.ErrOtherSchedule) != (i == 2) {
-				t.Errorf("start %d: %v", i, err)
+		for _, interval := range []time.Duration{time.Hour, time.Hour, 24 * time.Hour} {
+			time.Sleep(10 * time.Minute) // Each host has a later offset.
+			nextTick := time.Now().Add(interval)
+			schedule := offsetTicks{twoTicks: twoTicks{slot, nextTick}, interval: interval}
+			err := core.NewJob(f.host("a"), "report", schedule, nil).RunSlot(t.Context(), slot, succeed)
+			wantOther := interval != time.Hour
+			if errors.Is(err, core.ErrNotDue) || errors.Is(err, core.ErrOtherSchedule) != wantOther {
+				t.Errorf("at %v the error is %v; want no ErrNotDue, and ErrOtherSchedule: %v", time.Now(), err, wantOther)
 			}
 		}
 	})
 }
 
-// store writes a value as a released version would.
-func store(t *testing.T, p core.Provider, name, text string) {
+// storeValue sets the value of the lock with that name, as another program would.
+func storeValue(t *testing.T, p core.Provider, name, text string) {
 	t.Helper()
-	expectError(t, core.Do(t.Context(), p.NewLock(name), func(ctx context.Context) error {
+	expectNilError(t, core.Do(t.Context(), p.NewLock(name), func(ctx context.Context) error {
 		return core.WriteValue(ctx, core.HandleFromContext(ctx), text)
-	}), nil)
+	}))
 }
 
 // recordOfA is the lock that has the record of the job "a".
 const recordOfA = "\x00distlock\x00run:ca978112ca1bbdcafac231b39a23dc4d"
 
-// storeOldRun stores a successful run of the job "a" in the format of d5e88f1c.
+// storeOldRun stores a successful run of the job "a" on the host "old", in the format of d5e88f1c.
+// slot is the due time that is done, and next the one after it.
 func storeOldRun(t *testing.T, p core.Provider, slot, next string) {
 	t.Helper()
-	store(t, p, "a", "1 "+slot)
-	store(t, p, recordOfA, fmt.Sprintf(`run 1 {"slot":%q,"attempt":1,"owner":{"host":"old"},"token":1,"start":%q,"end":%[2]q,"called":%[2]q,`+
+	storeValue(t, p, "a", "1 "+slot)
+	storeValue(t, p, recordOfA, fmt.Sprintf(`run 1 {"slot":%q,"attempt":1,"owner":{"host":"old"},"token":1,"start":%q,"end":%[2]q,"called":%[2]q,`+
 		`"next":%q,"overdue":%[3]q,"done":%[1]q,"success":%[2]q,"entry":1}`, slot, time.Now().Format(time.RFC3339), next))
 }
 
+// At 15:00 an older version of the library has marked the coming midnight as done, as the nearest due time of a
+// daily job. That counts for the same schedule, but does not block the job after a change to an hourly one.
 func TestJobNeedsNoResetForAChangedSchedule(t *testing.T) {
-	inFleet(t, func(t *testing.T, f *fleet) { // A released version has taken the nearest due time.
-		ctx, p := t.Context(), f.host("new")
-		time.Sleep(15 * time.Hour)
-		storeOldRun(t, p, "2000-01-02T00:00:00Z", "2000-01-03T00:00:00Z")
-		if err := core.NewJob(p, "a", dueEvery(24*time.Hour), nil).Run(ctx, nil); !errors.Is(err, core.ErrDone) || errors.Is(err, core.ErrOtherSchedule) {
-			t.Errorf("by the same schedule: %v", err)
+	inFleet(t, func(t *testing.T, f *fleet) {
+		ctx := t.Context()
+		p := f.host("new")
+		sleepUntil(t, "2000-01-01T15:00:00Z")
+		storeOldRun(t, p, "2000-01-02T00:00:00Z", "2000-01-03T00:00:00Z") // the done due time, and the next
+		daily := core.NewJob(p, "a", dueEvery(24*time.Hour), nil)
+		if err := daily.Run(ctx, panicIfCalled); !errors.Is(err, core.ErrDone) || errors.Is(err, core.ErrOtherSchedule) {
+			t.Errorf("by the same schedule the error is %v, want only ErrDone", err)
 		}
+
 		hourly := core.NewJob(p, "a", dueEvery(time.Hour), nil)
 		_ = hourly.Run(ctx, fail)
-		expectError(t, hourly.Run(ctx, succeed), nil)
-		f.expectEvents("skipped schedule_differs started failed started succeeded")
-		expectProblem(t, hourly, "")
-	})
-	inFleet(t, func(t *testing.T, f *fleet) { // A later slot of the former schedule has failed.
-		time.Sleep(15 * time.Hour)
-		_ = core.NewJob(f.host("a"), "report", dueEvery(time.Hour), nil).Run(t.Context(), fail)
-		expectError(t, f.daily("a", core.JobOptions{}).Run(t.Context(), succeed), nil)
+		expectNilError(t, hourly.Run(ctx, succeed))
+		f.expectNewEvents("skipped schedule_differs started failed started succeeded")
+		expectHealthy(t, hourly)
 	})
 }
 
-// A released version drops the fields of the record that it does not know.
+// An hourly job fails at 15:00, and is changed to a daily one. The day began before the failed run's hour, but still runs.
+func TestJobRunsAfterAFailureByTheFormerSchedule(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		sleepUntil(t, "2000-01-01T15:00:00Z")
+		_ = f.hourlyJobOn("a", core.JobOptions{}).Run(t.Context(), fail)
+		expectNilError(t, f.dailyJobOn("a", core.JobOptions{}).Run(t.Context(), succeed))
+	})
+}
+
+// During an upgrade, a host with an older version may make a run. That version keeps no history, and overwrites the
+// record of the last run. Only that one run is lost, and the history goes on afterwards.
 func TestJobHistoryGoesOnAfterAReleasedVersion(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		p := f.host("new")
@@ -275,123 +350,184 @@ func TestJobHistoryGoesOnAfterAReleasedVersion(t *testing.T) {
 		for range 3 {
 			_ = job.Run(t.Context(), fail)
 		}
-		if record, _ := core.ReadValue(t.Context(), p.NewLock(recordOfA)); !strings.HasPrefix(record.Text, `run 1 {"slot":"2000-01-01T`) {
-			t.Errorf("the record is %q", record.Text)
+		const oldFormat = `run 1 {"slot":"2000-01-01T`
+		if record, _ := core.ReadValue(t.Context(), p.NewLock(recordOfA)); !strings.HasPrefix(record.Text, oldFormat) {
+			t.Errorf("the record is %q, want the prefix %q, which the older version reads", record.Text, oldFormat)
 		}
+
+		// The host "old" succeeds, and overwrites the third failure.
 		storeOldRun(t, p, "2000-01-01T00:00:00Z", "2000-01-02T00:00:00Z")
-		expectHistory(t, job, "old succeeded", "new failed", "new failed")
+		expectHistoryNewestFirst(t, job, "old succeeded", "new failed", "new failed")
+
 		time.Sleep(24 * time.Hour)
-		expectError(t, job.Run(t.Context(), succeed), nil)
-		expectHistory(t, job, "new succeeded", "old succeeded", "new failed", "new failed")
+		expectNilError(t, job.Run(t.Context(), succeed))
+		expectHistoryNewestFirst(t, job, "new succeeded", "old succeeded", "new failed", "new failed")
 	})
 }
 
+// A host whose clock is an hour ahead marks a future due time as done. Until that time is near, starts are refused, and
+// a monitor sees the job as blocked, with the time of the last refusal. The next run clears that.
 func TestJobStatusShowsARefusedStart(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		p, schedule := f.host("a"), dueEvery(5*time.Minute)
+		const (
+			every     = 5 * time.Minute
+			tolerance = 5 * time.Minute // Jobs accept clocks that differ by this much.
+		)
+		p := f.host("a")
+		future := time.Now().Add(time.Hour)
 		ahead := &core.JobOptions{Now: func() time.Time { return time.Now().Add(time.Hour) }}
-		expectError(t, core.NewJob(p, "poll", schedule, ahead).Run(t.Context(), succeed), nil)
-		job, monitor := core.NewJob(p, "poll", schedule, nil), core.NewJob(p, "poll", nil, nil)
-		for range 11 {
-			expectError(t, job.Run(t.Context(), nil), core.ErrFutureSlot)
+		expectNilError(t, core.NewJob(p, "poll", dueEvery(every), ahead).Run(t.Context(), succeed))
+
+		job := core.NewJob(p, "poll", dueEvery(every), nil)
+		monitor := core.NewJob(p, "poll", nil, nil)
+		for time.Until(future) > tolerance {
+			expectError(t, job.Run(t.Context(), panicIfCalled), core.ErrFutureSlot)
 			if s := expectProblem(t, monitor, "blocked"); s.State != core.JobBlocked || !s.RefusedAt.Equal(time.Now()) {
-				t.Errorf("the status is %+v", s)
+				t.Errorf("the status is %+v, want blocked, and refused at %v", s, time.Now())
 			}
-			time.Sleep(5 * time.Minute)
+			time.Sleep(every)
 		}
-		time.Sleep(10 * time.Minute)
-		expectError(t, job.Run(t.Context(), succeed), nil)
-		if s := expectProblem(t, monitor, ""); !s.RefusedAt.IsZero() {
-			t.Errorf("the status is %+v", s)
+
+		time.Sleep(time.Until(future.Add(every)))
+		expectNilError(t, job.Run(t.Context(), succeed))
+		if s := expectHealthy(t, monitor); !s.RefusedAt.IsZero() {
+			t.Errorf("RefusedAt is %v after a run, want zero", s.RefusedAt)
 		}
 	})
 }
 
+// Once stores no schedule, so the status cannot tell whether the job is overdue, and reports that as a problem.
+// A start of the Job stores the schedule, even if it has nothing to run.
 func TestJobStatusThatCannotTellIsNotHealthy(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		ctx, p := t.Context(), f.host("a")
-		job := core.NewJob(p, "report", core.Daily(nil), nil)
-		expectError(t, core.Once(ctx, p.NewLock("report"), time.Now(), succeed), nil)
+		ctx := t.Context()
+		p := f.host("a")
+		job := core.NewJob(p, "report", core.Daily(time.UTC), nil)
+		expectNilError(t, core.Once(ctx, p.NewLock("report"), time.Now(), succeed))
 		expectProblem(t, job, "no record says when it is due again")
-		expectError(t, job.Run(ctx, nil), core.ErrDone)
-		if list, err := core.ListJobs(ctx, p); len(list) != 1 || !list[0].Healthy() {
-			t.Errorf("after a start that knows the schedule: %+v, %v", list, err)
-		}
-		time.Sleep(49 * time.Hour)
-		expectProblem(t, job, "overdue")
 
-		// A job that is never due again is not overdue.
-		last := core.NewJob(p, "last", twoTicks{time.Now()}, nil)
-		expectError(t, last.Run(ctx, succeed), nil)
-		expectProblem(t, last, "")
+		expectError(t, job.Run(ctx, panicIfCalled), core.ErrDone)
+		if list, err := core.ListJobs(ctx, p); len(list) != 1 || !list[0].Healthy() {
+			t.Errorf("the list is %+v, %v; want one healthy job", list, err)
+		}
+		time.Sleep(2*24*time.Hour + time.Hour) // All of the next day passes without a run.
+		expectProblem(t, job, "overdue")
 	})
 }
 
+// A job whose schedule has ended has no next due time either, but that is no problem.
+func TestJobThatIsNeverDueAgainIsHealthy(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		job := core.NewJob(f.host("a"), "last", dueTimes{time.Now()}, nil)
+		expectNilError(t, job.Run(t.Context(), succeed))
+		expectHealthy(t, job)
+	})
+}
+
+// Another program overwrites the value of the job's lock. The job then refuses to run, and the list says why.
+// Reset takes the job off the list, but keeps the other program's value.
 func TestJobWhoseValueWasOverwrittenStaysListed(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		ctx, p := t.Context(), f.host("a")
-		job := core.NewJob(p, "report", core.Daily(nil), nil)
-		expectError(t, job.Run(ctx, succeed), nil)
-		store(t, p, "report", "progress")
-		expectError(t, job.Run(ctx, nil), core.ErrInvalid)
+		ctx := t.Context()
+		p := f.host("a")
+		job := core.NewJob(p, "report", core.Daily(time.UTC), nil)
+		expectNilError(t, job.Run(ctx, succeed))
+		storeValue(t, p, "report", "progress")
+		expectError(t, job.Run(ctx, panicIfCalled), core.ErrInvalid)
 		if list, err := core.ListJobs(ctx, p); len(list) != 1 || !strings.Contains(list[0].Problem(), "used for something else") {
-			t.Errorf("after a start: %+v, %v", list, err)
+			t.Errorf("after a start the list is %+v, %v; want one job whose lock is used for something else", list, err)
 		}
+
 		expectError(t, job.Reset(ctx), core.ErrInvalid)
 		value, _ := core.ReadValue(ctx, p.NewLock("report"))
 		if list, err := core.ListJobs(ctx, p); len(list) != 0 || err != nil || value.Text != "progress" {
-			t.Errorf("after a reset: %+v, %v; the value is %q", list, err, value.Text)
+			t.Errorf("after a reset the list is %+v, %v, and the value %q; want no job, and the value progress", list, err, value.Text)
 		}
 	})
 }
 
-// Once has done the last slot before a longer gap. A start that finds it done knows that gap.
+// The gaps of a schedule differ. Once, which stores no schedule, does the run before the long gap. A start
+// of the Job that finds that run done still updates the status, so the job is not overdue during the gap.
 func TestJobStatusFollowsASkippedStart(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		ctx, p, start := t.Context(), f.host("a"), time.Now()
-		due := dueTimes{start, start.Add(time.Hour), start.Add(5 * time.Hour)}
-		job := core.NewJob(p, "report", due, nil)
-		expectError(t, job.Run(ctx, succeed), nil)
-		time.Sleep(time.Hour)
-		expectError(t, core.Once(ctx, p.NewLock("report"), due[1], succeed), nil)
-		expectError(t, job.Run(ctx, nil), core.ErrDone)
-		if s := expectProblem(t, job, ""); !s.OverdueAt.Equal(due[2].Add(5 * time.Minute)) {
-			t.Errorf("the job is overdue at %v", s.OverdueAt)
+		const grace = 5 * time.Minute // the default of JobOptions.Grace
+		ctx := t.Context()
+		p := f.host("a")
+		first := time.Now()
+		second := first.Add(time.Hour)
+		third := second.Add(4 * time.Hour)
+		job := core.NewJob(p, "report", dueTimes{first, second, third}, nil)
+		expectNilError(t, job.Run(ctx, succeed))
+
+		time.Sleep(time.Until(second))
+		expectNilError(t, core.Once(ctx, p.NewLock("report"), second, succeed))
+		expectError(t, job.Run(ctx, panicIfCalled), core.ErrDone)
+		if got, want := expectHealthy(t, job).OverdueAt, third.Add(grace); !got.Equal(want) {
+			t.Errorf("the job is overdue at %v, want %v", got, want)
 		}
 	})
 }
 
-// statedSchedule says whether its expression has a star.
+// A statedSchedule says itself whether it follows the clock, as a cron expression with a star does.
 type statedSchedule struct {
 	core.Schedule
-	star bool
+	followsClock bool
 }
 
-func (s statedSchedule) FollowsClock() bool { return s.star }
+func (s statedSchedule) FollowsClock() bool { return s.followsClock }
 
+// A job is due every two hours, and the clock jumps from 02:00 to 03:00. InZone asks the schedule's method
+// FollowsClock whether the run of 02:00 is left out, or is made at the moment of the jump.
 func TestInZoneAsksTheSchedule(t *testing.T) {
 	berlin, _ := time.LoadLocation("Europe/Berlin")
-	night := time.Date(2026, 3, 29, 1, 0, 0, 0, berlin) // The clock skips 02:00.
-	for star, want := range map[bool]int{true: 4, false: 3} {
-		if due := core.InZone(statedSchedule{dueEvery(2 * time.Hour), star}, berlin).Next(night); due.Hour() != want {
-			t.Errorf("with a star: %v; the next due time is %v", star, due)
+	beforeJump := time.Date(2026, 3, 29, 1, 0, 0, 0, berlin)
+	for _, test := range []struct {
+		followsClock bool
+		wantHour     int
+	}{
+		{followsClock: true, wantHour: 4},
+		{followsClock: false, wantHour: 3},
+	} {
+		schedule := statedSchedule{Schedule: dueEvery(2 * time.Hour), followsClock: test.followsClock}
+		if due := core.InZone(schedule, berlin).Next(beforeJump); due.Hour() != test.wantHour {
+			t.Errorf("with FollowsClock %v the next due time is %v, want %d:00", test.followsClock, due, test.wantHour)
 		}
-	}
-	apia, _ := time.LoadLocation("Pacific/Apia") // The clock skips 30 December.
-	if due := core.InZone(dailyAt(9*time.Hour), apia).Next(time.Date(2011, 12, 29, 10, 0, 0, 0, apia)); due.Day() != 31 || due.Hour() != 9 {
-		t.Errorf("after a change of a whole day the next due time is %v", due)
 	}
 }
 
+// Samoa skipped 30 December 2011. As in cron, a due time within so large a jump is left out.
+func TestInZoneLeavesOutASkippedDay(t *testing.T) {
+	apia, _ := time.LoadLocation("Pacific/Apia")
+	schedule := core.InZone(dailyAt(9*time.Hour), apia)
+	got := schedule.Next(time.Date(2011, 12, 29, 10, 0, 0, 0, apia))
+	if want := time.Date(2011, 12, 31, 9, 0, 0, 0, apia); got.Day() != want.Day() || got.Hour() != want.Hour() {
+		t.Errorf("the next due time is %v, want %v", got, want)
+	}
+}
+
+// A job is due every two hours, and the clock jumps from 02:00 to 03:00. As in cron, the run of 02:00 is left out if
+// the minute or the hour of the expression begins with a star. Otherwise it is made at the moment of the jump.
 func TestCronInZoneReadsTheExpression(t *testing.T) {
+	const (
+		leftOut   = 4 // the hour of the next run
+		atTheJump = 3
+	)
 	berlin, _ := time.LoadLocation("Europe/Berlin")
-	night := time.Date(2026, 3, 29, 1, 0, 0, 0, berlin) // The clock skips 02:00.
-	for expression, want := range map[string]int{
-		"0 */2 * * *": 4, "* 0-22/2 * * *": 4, "CRON_TZ=Europe/Berlin 0 0 */2 * * *": 4, "@hourly": 4, "TZ=UTC @hourly": 4,
-		"0 0-22/2 * * *": 3, "* 0 0-22/2 * * *": 3, "@daily": 3, "": 3,
+	beforeJump := time.Date(2026, 3, 29, 1, 0, 0, 0, berlin)
+	for expression, wantHour := range map[string]int{
+		"0 */2 * * *":                         leftOut,
+		"* 0-22/2 * * *":                      leftOut,
+		"CRON_TZ=Europe/Berlin 0 0 */2 * * *": leftOut,
+		"@hourly":                             leftOut,
+		"TZ=UTC @hourly":                      leftOut,
+		"0 0-22/2 * * *":                      atTheJump,
+		"* 0 0-22/2 * * *":                    atTheJump, // The star is in the seconds.
+		"@daily":                              atTheJump,
+		"":                                    atTheJump,
 	} {
-		if due := core.CronInZone(dueEvery(2*time.Hour), expression, berlin).Next(night); due.Hour() != want {
-			t.Errorf("%q: the next due time is %v", expression, due)
+		// The due times come from the schedule. CronInZone only looks for the star in the expression.
+		if due := core.CronInZone(dueEvery(2*time.Hour), expression, berlin).Next(beforeJump); due.Hour() != wantHour {
+			t.Errorf("%q: the next due time is %v, want %d:00", expression, due, wantHour)
 		}
 	}
 }

@@ -3,7 +3,6 @@ package core_test
 import (
 	"context"
 	"errors"
-	"io/fs"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -13,34 +12,35 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
-// Another host makes the second attempt, and is shut down.
+// JobOptions.Wait does not limit a call's own retry. Host a fails, and host b takes the lock during the retry delay.
+// Host a waits for the whole long run of host b, which fails too, and then succeeds.
 func TestJobRetriesWhateverWaitIs(t *testing.T) {
-	for _, wait := range []time.Duration{-1, time.Second} {
+	const delay = 5 * time.Minute
+	for _, wait := range []time.Duration{tryLockOnce, time.Second} {
 		inFleet(t, func(t *testing.T, f *fleet) {
 			var other sync.WaitGroup
 			other.Go(func() {
-				time.Sleep(2 * time.Minute)
-				_ = f.daily("b", core.JobOptions{}).Run(t.Context(), func(context.Context) error {
+				time.Sleep(delay / 2)
+				_ = f.dailyJobOn("b", core.JobOptions{}).Run(t.Context(), func(context.Context) error {
 					time.Sleep(time.Hour)
 					return context.Canceled
 				})
 			})
-			job, results := f.daily("a", core.JobOptions{Wait: wait, RetryDelay: 5 * time.Minute}), []error{fs.ErrExist, nil}
-			expectError(t, job.Run(t.Context(), func(context.Context) (err error) {
-				err, results = results[0], results[1:]
-				return err
-			}), nil)
+			job := f.dailyJobOn("a", core.JobOptions{Wait: wait, RetryDelay: delay})
+			expectNilError(t, job.Run(t.Context(), failsOnlyAtFirst()))
 			other.Wait()
-			expectHistory(t, job, "a succeeded", "b failed", "a failed")
+			expectHistoryNewestFirst(t, job, "a succeeded", "b failed", "a failed")
 		})
 	}
 }
 
-// A function may return nil when its context ends. Only one that was told to stop is not repeated.
+// With RetryDelay, a run that has lost its lock is repeated, even if the function then returns nil.
+// Only a function that returns ErrStopped is not repeated.
 func TestJobRetriesAfterALostLock(t *testing.T) {
 	for _, result := range []error{nil, context.Canceled, core.ErrStopped} {
 		inFleet(t, func(t *testing.T, f *fleet) {
-			job, first := f.daily("a", core.JobOptions{RetryDelay: time.Minute}), true
+			job := f.dailyJobOn("a", core.JobOptions{RetryDelay: time.Minute})
+			first := true
 			_ = job.Run(t.Context(), func(ctx context.Context) error {
 				if !first {
 					return nil
@@ -51,91 +51,117 @@ func TestJobRetriesAfterALostLock(t *testing.T) {
 				return result
 			})
 			if errors.Is(result, core.ErrStopped) {
-				expectHistory(t, job, "a lost")
+				expectHistoryNewestFirst(t, job, "a lost")
 			} else {
-				expectHistory(t, job, "a succeeded", "a lost")
+				expectHistoryNewestFirst(t, job, "a succeeded", "a lost")
 			}
 		})
 	}
 }
 
-// A job that always fails is started every minute.
+// Cron starts a job every minute, and each attempt fails. Standbys keeps the calls that wait for a retry from
+// piling up, while the attempts go on. A call that has made an attempt returns that attempt's error.
 func TestJobLimitsCallsThatRetry(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
+		const (
+			minutes      = 300
+			delayMinutes = 5
+			wantAttempts = minutes / delayMinutes
+
+			standbys = 2
+			// The standbys, as many calls that wait to retry, and the calls of the last two attempts,
+			// which sleep through their own delay.
+			maxCalls = standbys + standbys + 2
+		)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		job := f.daily("a", core.JobOptions{Standbys: 2, RetryDelay: 5 * time.Minute})
+		job := f.dailyJobOn("a", core.JobOptions{Standbys: standbys, RetryDelay: delayMinutes * time.Minute})
 		var all sync.WaitGroup
 		var calls, attempts atomic.Int32
-		for range 300 {
+		for range minutes {
 			all.Go(func() {
 				calls.Add(1)
 				defer calls.Add(-1)
 				ran := false
-				err := job.Run(ctx, func(context.Context) error { ran = true; attempts.Add(1); return fs.ErrExist })
-				if ran != errors.Is(err, fs.ErrExist) || ran && errors.Is(err, core.ErrNotAcquired) {
-					t.Errorf("the call has made an attempt: %v; its error is %v", ran, err)
+				err := job.Run(ctx, func(context.Context) error {
+					ran = true
+					attempts.Add(1)
+					return errWork
+				})
+				if ran != errors.Is(err, errWork) {
+					t.Errorf("the error is %v; want that of the function: %v", err, ran)
+				}
+				if ran && errors.Is(err, core.ErrNotAcquired) {
+					t.Errorf("the error after an attempt is %v, want no ErrNotAcquired", err)
 				}
 			})
-			if synctest.Wait(); calls.Load() > 2+2+2 { // standbys, earlier attempts, and the last two
-				t.Errorf("%d calls wait at %v", calls.Load(), time.Now())
+			synctest.Wait()
+			if n := calls.Load(); n > maxCalls {
+				t.Errorf("%d calls wait at %v, want at most %d", n, time.Now(), maxCalls)
 				break
 			}
 			time.Sleep(time.Minute)
 		}
-		if attempts.Load() < 60 {
-			t.Errorf("%d attempts in five hours", attempts.Load())
+		if n := attempts.Load(); n < wantAttempts {
+			t.Errorf("%d attempts, want at least %d", n, wantAttempts)
 		}
 		cancel()
 		all.Wait()
 	})
 }
 
-// Calls for the day before have all wait permits when the first attempt of a day fails.
+// Calls for yesterday are still retrying, and have all the places that Standbys allows. The call
+// that makes today's first attempt retries it all the same.
 func TestJobRetriesAlthoughAnEarlierSlotDoes(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		job := f.daily("a", core.JobOptions{Standbys: 1, RetryDelay: time.Hour})
-		var all sync.WaitGroup
-		time.Sleep(12*time.Hour + 30*time.Minute)
-		for range 4 {
-			all.Go(func() { _ = job.Run(t.Context(), fail) })
+		job := f.dailyJobOn("a", core.JobOptions{Standbys: 1, RetryDelay: time.Hour})
+
+		// These calls retry for up to a day, and so beyond midnight.
+		sleepUntil(t, "2000-01-01T12:30:00Z")
+		var yesterday sync.WaitGroup
+		for range 4 { // more than may wait
+			yesterday.Go(func() { _ = job.Run(t.Context(), fail) })
 		}
+
 		sleepUntil(t, "2000-01-02T00:00:00Z")
-		results := []error{fs.ErrExist, nil}
-		expectError(t, job.Run(t.Context(), func(context.Context) (err error) {
-			err, results = results[0], results[1:]
-			return err
-		}), nil)
-		all.Wait()
+		expectNilError(t, job.Run(t.Context(), failsOnlyAtFirst()))
+		yesterday.Wait()
 	})
 }
 
-// The standbys have all wait permits when the attempt fails, but may not wait for the retry.
+// A second call has the only place that Standbys allows when the first call's attempt fails. Its Wait
+// ends before the retry delay does, so the first call must make the second attempt itself.
 func TestJobRetriesAlthoughStandbysWait(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		job := f.daily("a", core.JobOptions{Standbys: 1, Attempts: 2, RetryDelay: time.Hour, Wait: 2 * time.Minute})
+		job := f.dailyJobOn("a", core.JobOptions{Standbys: 1, Attempts: 2, RetryDelay: time.Hour, Wait: 2 * time.Minute})
 		var standby sync.WaitGroup
 		_ = job.Run(t.Context(), func(context.Context) error {
-			standby.Go(func() { _ = job.Run(t.Context(), nil) })
+			standby.Go(func() { _ = job.Run(t.Context(), panicIfCalled) }) // Each attempt gets such a second call.
 			time.Sleep(time.Minute)
-			return fs.ErrExist
+			return errWork
 		})
 		standby.Wait()
-		expectHistory(t, job, "a failed", "a failed")
+		expectHistoryNewestFirst(t, job, "a failed", "a failed")
 	})
 }
 
-// On the night that daylight saving time ends, the starts at 23:00 look like early ones.
+// The day on which daylight saving time ends has 25 hours. So a start at 23:00 comes 24 hours after the last one,
+// counts as an early start of the next day, and waits for midnight. Standbys limits how many such calls wait.
 func TestJobLimitsCallsThatComeEarly(t *testing.T) {
+	const (
+		standbys = 2
+		calls    = 10 // one a minute; a start counts as early only for ten minutes
+	)
 	berlin, _ := time.LoadLocation("Europe/Berlin")
 	inFleet(t, func(t *testing.T, f *fleet) {
-		job := core.NewJob(f.host("a"), "report", core.Daily(berlin), &core.JobOptions{Standbys: 2})
+		job := core.NewJob(f.host("a"), "report", core.Daily(berlin), &core.JobOptions{Standbys: standbys})
 		sleepUntil(t, "2000-10-29T00:00:00+02:00")
-		expectError(t, job.Run(t.Context(), succeed), nil)
+		expectNilError(t, job.Run(t.Context(), succeed))
+
 		sleepUntil(t, "2000-10-29T23:00:00+01:00")
 		var all sync.WaitGroup
 		var returned atomic.Int32
-		for range 10 {
+		for range calls {
 			all.Go(func() {
 				if err := job.Run(t.Context(), succeed); err != nil {
 					expectError(t, err, core.ErrDone)
@@ -144,29 +170,38 @@ func TestJobLimitsCallsThatComeEarly(t *testing.T) {
 			})
 			time.Sleep(time.Minute)
 		}
-		if returned.Load() != 8 {
-			t.Errorf("%d of 10 calls have returned", returned.Load())
+		if got := returned.Load(); got != calls-standbys {
+			t.Errorf("%d calls have returned before midnight, want %d", got, calls-standbys)
 		}
+
 		all.Wait()
-		if runs := expectHistory(t, job, "a succeeded", "a succeeded"); runs[0].Start.In(berlin).Day() != 30 {
-			t.Errorf("the next period has run at %v", runs[0].Start)
+		if start := expectHistoryNewestFirst(t, job, "a succeeded", "a succeeded")[0].Start; start.In(berlin).Day() != 30 {
+			t.Errorf("the second run has started at %v, want 30 October", start)
 		}
 	})
 }
 
-// The attempt has run for longer than the delay, and the next call finds no end in the record.
+// Host a loses its lock in a long run, and goes on running, so no end is recorded. The retry delay then counts from
+// when host b first finds the lock free, whether b waits or is started again each minute.
 func TestJobRetryDelayFollowsALostLock(t *testing.T) {
-	for _, wait := range []time.Duration{0, -1} {
+	const delay = 5 * time.Minute
+	for _, wait := range []time.Duration{0, tryLockOnce} {
 		inFleet(t, func(t *testing.T, f *fleet) {
-			_ = f.daily("a", core.JobOptions{}).Run(t.Context(), func(context.Context) error {
-				time.Sleep(time.Hour)
+			_ = f.dailyJobOn("a", core.JobOptions{}).Run(t.Context(), func(context.Context) error {
+				time.Sleep(time.Hour) // much longer than the delay
 				lose(t, f.host("operator"), "report")
-				job, lost := f.daily("b", core.JobOptions{RetryDelay: 5 * time.Minute, Wait: wait}), time.Now()
-				for i := 0; i < 10 && errors.As(job.Run(t.Context(), succeed), new(*core.RetryDelayError)); i++ {
+				lost := time.Now()
+
+				job := f.dailyJobOn("b", core.JobOptions{RetryDelay: delay, Wait: wait})
+				for time.Since(lost) < 2*delay {
+					if err := job.Run(t.Context(), succeed); !errors.As(err, new(*core.RetryDelayError)) {
+						break
+					}
 					time.Sleep(time.Minute)
 				}
-				if runs := expectHistory(t, job, "b succeeded", "a interrupted"); runs[0].Start.Sub(lost) != 5*time.Minute {
-					t.Errorf("with Wait %v the next attempt starts after %v", wait, runs[0].Start.Sub(lost))
+				retry := expectHistoryNewestFirst(t, job, "b succeeded", "a interrupted")[0]
+				if got := retry.Start.Sub(lost); got != delay {
+					t.Errorf("with Wait %v the next attempt starts after %v, want %v", wait, got, delay)
 				}
 				return nil
 			})

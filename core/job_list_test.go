@@ -16,164 +16,213 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
+// listCount is the internal lock whose value counts the entries in the list of jobs, as "jobs 1 " and the number.
 const listCount = "\x00distlock\x00jobs"
 
-func TestManyNewJobsAreListed(t *testing.T) { listNewJobs(t, 500) }
-
-func TestNightlyTenThousandNewJobsAreListed(t *testing.T) {
-	locktest.Nightly(t)
-	listNewJobs(t, 10_000)
+// A program with a job for each customer starts them all together. Each job gets exactly one entry in
+// the list of jobs, although all share that list, and waiting for the list delays no job.
+func TestManyNewJobsAreListed(t *testing.T) {
+	const jobs = 500 // more than one provider starts at a time
+	expectNewJobsAreListed(t, jobs)
 }
 
-// listNewJobs starts n jobs together, on hosts that are 5 ms away from the server.
-func listNewJobs(t *testing.T, n int) {
+// Even ten thousand new jobs that start together each get exactly one entry in the list of jobs, and none is delayed by it.
+func TestNightlyTenThousandNewJobsAreListed(t *testing.T) {
+	locktest.Nightly(t)
+	expectNewJobsAreListed(t, 10_000)
+}
+
+// expectNewJobsAreListed starts n new jobs together on three hosts, in virtual time. It checks that each starts
+// promptly, and is listed once.
+func expectNewJobsAreListed(t *testing.T, n int) {
+	const (
+		roundTrip = 5 * time.Millisecond
+		batch     = 256            // A provider starts this many jobs at a time.
+		batchTime = 20 * roundTrip // generous for the requests before a run
+	)
+	maxDelay := time.Duration(1+n/batch) * batchTime
+	maxTotal := time.Duration(n) * roundTrip * 2 / 5 // far less than a turn of each job at the list's lock
 	inFleet(t, func(t *testing.T, f *fleet) {
 		f.fault = func(context.Context, memory.Message) error {
-			time.Sleep(5 * time.Millisecond / 2)
+			time.Sleep(roundTrip / 2)
 			return nil
 		}
-		hosts, start := []core.Provider{f.host("a"), f.host("b"), f.host("c")}, time.Now()
+		hosts := []core.Provider{f.host("a"), f.host("b"), f.host("c")}
+		start := time.Now()
 		var all sync.WaitGroup
 		for i := range n {
 			all.Go(func() {
-				_ = core.NewJob(hosts[i%len(hosts)], fmt.Sprint("customer ", i), core.Daily(nil), nil).Run(t.Context(), func(ctx context.Context) error {
-					if delay := time.Since(start); delay > time.Duration(1+n/256)*100*time.Millisecond { // 256 jobs start at a time.
-						t.Errorf("job %d starts after %v", i, delay)
+				job := core.NewJob(hosts[i%len(hosts)], fmt.Sprint("customer ", i), core.Daily(time.UTC), nil)
+				_ = job.Run(t.Context(), func(ctx context.Context) error {
+					if delay := time.Since(start); delay > maxDelay {
+						t.Errorf("job %d starts after %v, want at most %v", i, delay, maxDelay)
 					}
 					return fail(ctx)
 				})
 			})
 		}
 		all.Wait()
-		took := time.Since(start)
-		list, err := core.ListJobs(t.Context(), hosts[0])
+		if took := time.Since(start); took > maxTotal {
+			t.Errorf("the calls took %v, want at most %v", took, maxTotal)
+		}
+		if list, err := core.ListJobs(t.Context(), hosts[0]); len(list) != n {
+			t.Errorf("%d jobs are listed (%v), want %d", len(list), err, n)
+		}
 		// Released versions read the same entries, up to the count.
 		count, _ := core.ReadValue(t.Context(), hosts[0].NewLock(listCount))
-		if len(list) != n || count.Text != fmt.Sprint("jobs 1 ", n) || took > time.Duration(n)*2*time.Millisecond {
-			t.Errorf("after %v, %d of %d jobs are listed (%v), and the count is %q", took, len(list), n, err, count.Text)
+		if want := fmt.Sprint("jobs 1 ", n); count.Text != want {
+			t.Errorf("the count is %q, want %q", count.Text, want)
 		}
 	})
 }
 
+// Another host keeps the list of jobs locked. A new job runs at once all the same, and reports that it was not
+// listed. A later start lists it, even one that may not run.
 func TestJobRunsWhileTheListIsBusy(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		ctx, p, start := t.Context(), f.host("a"), time.Now()
+		ctx := t.Context()
+		p := f.host("a")
+		start := time.Now()
 		busy, err := p.NewLock(listCount).Acquire(ctx)
-		expectError(t, err, nil)
-		job := f.daily("b", core.JobOptions{Attempts: 1})
+		expectNilError(t, err)
+		job := f.dailyJobOn("b", core.JobOptions{Attempts: 1})
 		_ = job.Run(ctx, func(ctx context.Context) error {
 			if time.Since(start) > 0 {
-				t.Errorf("the job starts after %v", time.Since(start))
+				t.Errorf("the job starts after %v, want at once", time.Since(start))
 			}
 			return fail(ctx)
 		})
-		f.expectEvents("started failed not_recorded")
-		expectError(t, busy.Release(ctx), nil)
-		for range 3 { // A start that is refused lists the job too, and only once.
-			expectError(t, job.Run(ctx, nil), core.ErrNoAttemptsLeft)
+		f.expectNewEvents("started failed not_recorded")
+
+		// The list is free again. Several starts add only one entry.
+		expectNilError(t, busy.Release(ctx))
+		for range 3 {
+			expectError(t, job.Run(ctx, panicIfCalled), core.ErrNoAttemptsLeft)
 		}
+		const oneEntry = "jobs 1 " + "1" // the format's prefix, and the count
 		count, _ := core.ReadValue(ctx, p.NewLock(listCount))
-		if list, err := core.ListJobs(ctx, p); len(list) != 1 || count.Text != "jobs 1 1" {
-			t.Errorf("the list is %+v, %v, and the count %q", list, err, count.Text)
+		if list, err := core.ListJobs(ctx, p); len(list) != 1 || count.Text != oneEntry {
+			t.Errorf("the list is %+v, %v, and the count %q; want one job and %q", list, err, count.Text, oneEntry)
 		}
 	})
 }
 
+// ListJobs returns the jobs that have run, in order of name, except those that were reset or whose names are too long.
+// The internal locks that store the list, whose names begin with a zero byte, show neither in events nor in List.
 func TestListJobs(t *testing.T) {
+	const maxListedName = 1000 // bytes; see ListJobs
 	var p *memory.Provider
 	p = open(t, &memory.Options{
 		Observer: core.ObserverFunc(func(_ context.Context, e core.Event) {
 			if strings.HasPrefix(e.Name, "\x00") {
-				t.Errorf("the observer sees %+v", e)
+				t.Errorf("the observer sees an internal lock: %+v", e)
 			}
 		}),
+		// This hook fails nothing. It calls List during each write, when an internal lock may be held.
 		Fault: func(ctx context.Context, m memory.Message) error {
 			if m.Op == memory.OpWriteWord {
 				if all, _ := p.List(ctx, "\x00"); len(all) > 0 {
-					t.Errorf("List shows %+v", all)
+					t.Errorf("List shows internal locks: %+v", all)
 				}
 			}
 			return nil
 		},
 	})
-	want := []string{strings.Repeat("a ", 500)}
+	longest := strings.Repeat("a ", maxListedName/2)
+	tooLong := strings.Repeat("x", 64<<10)
+	want := []string{longest}
 	for i := range 20 {
 		want = append(want, fmt.Sprintf("job %02d", i))
 	}
+
 	var all sync.WaitGroup
-	for _, name := range append([]string{"reset", strings.Repeat("x", 64<<10)}, want...) {
-		all.Go(func() { expectError(t, core.NewJob(p, name, core.Daily(nil), nil).Run(t.Context(), succeed), nil) })
+	for _, name := range append([]string{"reset", tooLong}, want...) {
+		all.Go(func() { expectNilError(t, core.NewJob(p, name, core.Daily(time.UTC), nil).Run(t.Context(), succeed)) })
 	}
 	all.Wait()
-	expectError(t, core.NewJob(p, "reset", nil, nil).Reset(t.Context()), nil)
+	expectNilError(t, core.NewJob(p, "reset", nil, nil).Reset(t.Context()))
+
 	list, err := core.ListJobs(t.Context(), p)
-	if err != nil || !slices.EqualFunc(list, want, func(s core.JobStatus, name string) bool { return s.Name == name && s.Healthy() }) {
-		t.Errorf("the list is %+v, %v", list, err)
+	isHealthyJob := func(s core.JobStatus, name string) bool { return s.Name == name && s.Healthy() }
+	if err != nil || !slices.EqualFunc(list, want, isHealthyJob) {
+		t.Errorf("the list is %+v, %v; want the healthy jobs %q", list, err, want)
 	}
 }
 
-// A failover may lose a write of the list, and values expire unless they are written again.
+// A job's next run repairs its entry in the list of jobs, which a failover may have lost. Stored values
+// expire, so a run also writes the list again once a month, but not each day.
 func TestListOfJobsIsRepairedAndRefreshed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ctx, p := t.Context(), open(t, nil)
-		a, b := core.NewJob(p, "a", core.Daily(nil), nil), core.NewJob(p, "b", core.Daily(nil), nil)
-		count := p.NewLock(listCount)
-		expectError(t, a.Run(ctx, succeed), nil)
-		expectError(t, core.Do(ctx, count, func(ctx context.Context) error { return core.WriteValue(ctx, core.HandleFromContext(ctx), "") }), nil)
-		expectError(t, errors.Join(b.Run(ctx, succeed), a.Force(ctx, succeed)), nil)
+		ctx := t.Context()
+		p := open(t, nil)
+		a := core.NewJob(p, "a", core.Daily(time.UTC), nil)
+		b := core.NewJob(p, "b", core.Daily(time.UTC), nil)
+
+		// The count of entries is lost, so job b overwrites the entry of job a.
+		expectNilError(t, a.Run(ctx, succeed))
+		storeValue(t, p, listCount, "")
+		expectNilError(t, b.Run(ctx, succeed))
+		expectNilError(t, a.Force(ctx, succeed))
 		if list, err := core.ListJobs(ctx, p); len(list) != 2 {
-			t.Errorf("the list is %+v, %v", list, err)
+			t.Errorf("the list is %+v, %v; want both jobs", list, err)
 		}
-		for _, days := range []int{1, 31} {
-			before, _ := core.ReadValue(ctx, count)
+
+		const refreshDays = 30 // refreshAge
+		for _, days := range []int{1, refreshDays + 1} {
+			before, _ := core.ReadValue(ctx, p.NewLock(listCount))
 			time.Sleep(time.Duration(days) * 24 * time.Hour)
-			expectError(t, a.Run(ctx, succeed), nil)
-			if after, _ := core.ReadValue(ctx, count); after.Text != before.Text || (after.Token > before.Token) != (days == 31) {
-				t.Errorf("after %d days the count changes from %v to %v", days, before, after)
+			expectNilError(t, a.Run(ctx, succeed))
+			after, _ := core.ReadValue(ctx, p.NewLock(listCount))
+			written := after.Token > before.Token
+			if want := days > refreshDays; after.Text != before.Text || written != want {
+				t.Errorf("after %d days the count goes from %v to %v; want the same text, written again: %v", days, before, after, want)
 			}
 		}
 	})
 }
 
+// NextDue is the due time that follows the last start, even when it has passed. It is zero if that is unknown.
 func TestStatusSaysWhenAJobIsDueAgain(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		locks, schedule := f.host("a"), core.Every(time.Hour, nil)
-		job := core.NewJob(locks, "report", schedule, nil)
-		expect := func(want time.Time) {
+		p := f.host("a")
+		schedule := core.Every(time.Hour, time.UTC)
+		job := core.NewJob(p, "report", schedule, nil)
+		expectNextDue := func(want time.Time) {
 			t.Helper()
 			if s, err := job.Status(t.Context()); err != nil || !s.NextDue.Equal(want) {
 				t.Errorf("the job is next due at %v, %v; want %v", s.NextDue, err, want)
 			}
 		}
-		expect(time.Time{})
+		var unknown time.Time
+		expectNextDue(unknown) // The job has never started.
+
 		_ = job.Run(t.Context(), fail)
 		next := schedule.Next(time.Now())
-		expect(next)
+		expectNextDue(next)
 		time.Sleep(3 * time.Hour)
-		expect(next)
+		expectNextDue(next)
 
-		// Once leaves no record, so nothing says when the slot after its own begins.
-		if err := core.Once(t.Context(), locks.NewLock("report"), core.SlotAt(schedule, time.Now()), func(context.Context) error { return nil }); err != nil {
-			t.Fatal(err)
-		}
-		expect(time.Time{})
+		// Once stores no schedule, so nothing says what follows its run.
+		expectNilError(t, core.Once(t.Context(), p.NewLock("report"), core.SlotAt(schedule, time.Now()), succeed))
+		expectNextDue(unknown)
 	})
 }
 
-// A jobViewer is a provider whose calls of Inspect go through a function first.
-type jobViewer struct {
+// An inspectHook is a provider whose calls of Inspect go through a function first, and fail with its error.
+type inspectHook struct {
 	*memory.Provider
 	before func() error
 }
 
-func (v jobViewer) Inspect(ctx context.Context, name string) ([]core.Status, error) {
+func (v inspectHook) Inspect(ctx context.Context, name string) ([]core.Status, error) {
 	if err := v.before(); err != nil {
 		return nil, err
 	}
 	return v.Provider.Inspect(ctx, name)
 }
 
-// A standby acts alike whether a run's host is alive or dead. On PostgreSQL, asking would cost a connection for each job.
+// While a job runs, neither a Loop that begins nor Pending calls Inspect to see whether the run's host is alive.
+// They act alike in both cases, and on PostgreSQL the question would cost a connection for each job.
 func TestStandbyOfARunningJobDoesNotInspect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := open(t, nil)
@@ -181,10 +230,11 @@ func TestStandbyOfARunningJobDoesNotInspect(t *testing.T) {
 		defer loops.Wait()
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		job := core.NewJob(jobViewer{p, func() error {
+		noInspect := inspectHook{Provider: p, before: func() error {
 			t.Error("Inspect was called")
 			return nil
-		}}, "job", core.Daily(nil), nil)
+		}}
+		job := core.NewJob(noInspect, "job", core.Daily(time.UTC), nil)
 		work := func(ctx context.Context) error {
 			<-ctx.Done()
 			return nil
@@ -199,31 +249,39 @@ func TestStandbyOfARunningJobDoesNotInspect(t *testing.T) {
 	})
 }
 
+// ListJobs inspects the lock of each running job, to see whether its host is alive. That needs only a few connections,
+// and a login that may not inspect still gets the list. An outage is an error.
 func TestListOfRunningJobs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const jobs = 12
-		ctx, p := t.Context(), open(t, nil)
+		const (
+			maxInspects = 4 // at a time; see ListJobs
+			jobs        = 3 * maxInspects
+		)
+		ctx := t.Context()
+		p := open(t, nil)
 		var runs sync.WaitGroup
 		end := make(chan struct{})
 		defer runs.Wait()
 		defer close(end)
 		for i := range jobs {
 			runs.Go(func() {
-				expectError(t, core.NewJob(p, fmt.Sprint(i), core.Daily(nil), nil).Run(ctx, func(context.Context) error {
+				expectNilError(t, core.NewJob(p, fmt.Sprint(i), core.Daily(time.UTC), nil).Run(ctx, func(context.Context) error {
 					<-end
 					return nil
-				}), nil)
+				}))
 			})
 			time.Sleep(time.Second)
 		}
-		expectRunning := func(before func() error) {
-			list, err := core.ListJobs(ctx, jobViewer{p, before})
+		expectRunning := func(beforeInspect func() error) {
+			t.Helper()
+			list, err := core.ListJobs(ctx, inspectHook{Provider: p, before: beforeInspect})
 			if len(list) != jobs || slices.ContainsFunc(list, func(s core.JobStatus) bool { return s.State != core.JobRunning }) {
-				t.Errorf("the list is %+v, %v", list, err)
+				t.Errorf("the list is %+v, %v; want %d running jobs", list, err, jobs)
 			}
 		}
 
-		connections := make(chan struct{}, 4)
+		// Each Inspect takes one of the server's few connections for a second.
+		connections := make(chan struct{}, maxInspects)
 		expectRunning(func() error {
 			select {
 			case connections <- struct{}{}:
@@ -234,11 +292,12 @@ func TestListOfRunningJobs(t *testing.T) {
 				return errors.New("too many connections")
 			}
 		})
+
+		// The login may not inspect.
 		expectRunning(func() error { return &core.BackendError{Class: core.Denied, Err: errors.New("no scripts")} })
 
-		_, err := core.ListJobs(ctx, jobViewer{p, func() error { return core.ErrUnavailable }})
-		if !errors.Is(err, core.ErrUnavailable) {
-			t.Errorf("during an outage the error is %v", err)
-		}
+		// The backend is down.
+		_, err := core.ListJobs(ctx, inspectHook{Provider: p, before: func() error { return core.ErrUnavailable }})
+		expectError(t, err, core.ErrUnavailable)
 	})
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
-// hourly returns the job "report", which is due each hour, on a new host.
-func (f *fleet) hourly(host string, opts core.JobOptions) *core.Job {
+// hourlyJobOn returns the job "report", which is due at each full hour, on a new host.
+func (f *fleet) hourlyJobOn(host string, opts core.JobOptions) *core.Job {
 	return core.NewJob(f.host(host), "report", dueEvery(time.Hour), &opts)
 }
 
@@ -33,6 +33,13 @@ func startLoop(t *testing.T, job *core.Job, fn func(context.Context) error) (sto
 	}
 }
 
+// startAndStopLoop lets a loop do what is due when it begins, and stops it.
+func startAndStopLoop(t *testing.T, job *core.Job, fn func(context.Context) error) {
+	stop := startLoop(t, job, fn)
+	stop()
+}
+
+// workTenMinutes succeeds after ten minutes, or fails when ctx ends.
 func workTenMinutes(ctx context.Context) error {
 	select {
 	case <-time.After(10 * time.Minute):
@@ -42,266 +49,361 @@ func workTenMinutes(ctx context.Context) error {
 	}
 }
 
+// Loops that begin between two due times list a new job once, as scheduled, and first run it at the next due time.
 func TestLoopListsANewJobAndWaits(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		time.Sleep(30 * time.Minute)
-		defer startLoop(t, f.hourly("a", core.JobOptions{}), fail)()
-		startLoop(t, f.hourly("b", core.JobOptions{}), fail)()
+		sleepUntil(t, "2000-01-01T00:30:00Z")
+		defer startLoop(t, f.hourlyJobOn("a", core.JobOptions{}), fail)()
+		startAndStopLoop(t, f.hourlyJobOn("b", core.JobOptions{}), fail)
 		all, err := core.ListJobs(t.Context(), f.host("monitor"))
-		if len(all) != 1 || all[0].State != core.JobScheduled || !all[0].Healthy() || time.Until(all[0].NextDue) != 30*time.Minute {
-			t.Fatalf("the jobs are %+v, %v", all, err)
+		if len(all) != 1 {
+			t.Fatalf("the jobs are %+v, %v; want one", all, err)
 		}
+		if s := all[0]; s.State != core.JobScheduled || !s.Healthy() || time.Until(s.NextDue) != 30*time.Minute {
+			t.Fatalf("the status is %+v, want healthy, and scheduled for 01:00", s)
+		}
+
 		time.Sleep(2 * time.Hour)
-		f.expectEvents("started failed started failed")
+		f.expectNewEvents("started failed started failed") // at 01:00 and 02:00
 	})
 }
 
+// After days without any host, a loop runs a daily job only for today, and counts the days in between as missed.
+// If CatchUp says that it is too late even for today, the job stays overdue.
 func TestLoopCatchesUpOnlyTheCurrentSlot(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		job := f.daily("a", core.JobOptions{})
-		startLoop(t, job, succeed)() // The current period is due.
-		time.Sleep(4*24*time.Hour + 2*time.Hour)
-		startLoop(t, f.daily("b", core.JobOptions{CatchUp: time.Hour}), succeed)()
+		const (
+			missedDays = 3
+			late       = 2 * time.Hour // after midnight
+		)
+		job := f.dailyJobOn("a", core.JobOptions{})
+		startAndStopLoop(t, job, succeed) // This runs the job for the first day.
+		time.Sleep((1+missedDays)*24*time.Hour + late)
+
+		startAndStopLoop(t, f.dailyJobOn("b", core.JobOptions{CatchUp: late / 2}), succeed)
 		expectProblem(t, job, "overdue")
-		startLoop(t, f.daily("c", core.JobOptions{}), succeed)()
-		f.expectEvents("started succeeded missed started succeeded")
-		runs := expectHistory(t, job, "c succeeded", "a succeeded")
-		if s := expectProblem(t, job, ""); runs[0].Missed != 3 || s.MissedRuns != 3 || s.Schedule != "every day (UTC)" {
-			t.Errorf("the status is %+v, and the last run %+v", s, runs[0])
+
+		startAndStopLoop(t, f.dailyJobOn("c", core.JobOptions{}), succeed)
+		f.expectNewEvents("started succeeded missed started succeeded")
+		last := expectHistoryNewestFirst(t, job, "c succeeded", "a succeeded")[0]
+		s := expectHealthy(t, job)
+		if last.Missed != missedDays || s.MissedRuns != missedDays {
+			t.Errorf("the last run counts %d missed runs, and the status %d; want %d", last.Missed, s.MissedRuns, missedDays)
+		}
+		if want := "every day (UTC)"; s.Schedule != want {
+			t.Errorf("the schedule is %q, want %q", s.Schedule, want)
 		}
 	})
 }
 
+// A deployment stops the old process during the run of 01:00. The new process repeats that run,
+// unless Drain lets the old one finish it.
 func TestLoopThatIsReplacedDuringItsRun(t *testing.T) {
-	for drain, want := range map[bool][]string{false: {"new succeeded", "old failed"}, true: {"old succeeded"}} {
+	for drain, want := range map[bool][]string{
+		false: {"new succeeded", "old failed"},
+		true:  {"old succeeded"},
+	} {
 		inFleet(t, func(t *testing.T, f *fleet) {
-			stop := startLoop(t, f.hourly("old", core.JobOptions{Drain: drain}), workTenMinutes)
-			time.Sleep(67 * time.Minute)
-			job := f.hourly("new", core.JobOptions{})
+			stopOld := startLoop(t, f.hourlyJobOn("old", core.JobOptions{Drain: drain}), workTenMinutes)
+			sleepUntil(t, "2000-01-01T01:07:00Z")
+			job := f.hourlyJobOn("new", core.JobOptions{})
 			defer startLoop(t, job, workTenMinutes)()
-			stop()
-			time.Sleep(30 * time.Minute)
-			expectHistory(t, job, want...)
+			stopOld()
+			time.Sleep(30 * time.Minute) // enough for a run, and before the next one
+			expectHistoryNewestFirst(t, job, want...)
 		})
 	}
 }
 
+// A deployment changes the schedule, and is rolled back. The job stays healthy. Only a later start by the
+// withdrawn schedule shows that two are in use.
 func TestLoopWhoseScheduleIsRolledBack(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		time.Sleep(10 * time.Minute)
-		job := f.hourly("a", core.JobOptions{})
+		sleepUntil(t, "2000-01-01T00:10:00Z") // Neither schedule is due.
+		job := f.hourlyJobOn("a", core.JobOptions{})
 		changed := core.NewJob(f.host("b"), "report", dueEvery(20*time.Minute), nil)
 		for _, deployed := range []*core.Job{job, changed, job} {
-			startLoop(t, deployed, succeed)()
-			expectProblem(t, job, "")
+			startAndStopLoop(t, deployed, succeed)
+			expectHealthy(t, job)
 		}
-		time.Sleep(10 * time.Minute)
-		expectError(t, changed.Run(t.Context(), succeed), nil)
+
+		sleepUntil(t, "2000-01-01T00:20:00Z")
+		expectNilError(t, changed.Run(t.Context(), succeed))
 		expectProblem(t, job, "two schedules")
 	})
 }
 
+// A deployment changes a job from every ten minutes to daily. Old and new processes may overlap for up to an hour;
+// a longer overlap is a problem. Once the old process is gone, the job is healthy, and never overdue by the old schedule.
 func TestLoopsOfTwoSchedules(t *testing.T) {
-	for overlap, problem := range map[time.Duration]string{35 * time.Minute: "", 48 * time.Hour: "two schedules"} {
+	for _, test := range []struct {
+		overlap     time.Duration
+		wantProblem string
+	}{
+		{overlap: 35 * time.Minute, wantProblem: ""},
+		{overlap: 48 * time.Hour, wantProblem: "two schedules"},
+	} {
 		inFleet(t, func(t *testing.T, f *fleet) {
-			stop := startLoop(t, core.NewJob(f.host("old"), "report", dueEvery(10*time.Minute), nil), succeed)
-			time.Sleep(time.Hour + time.Minute)
+			stopOld := startLoop(t, core.NewJob(f.host("old"), "report", dueEvery(10*time.Minute), nil), succeed)
+			sleepUntil(t, "2000-01-01T01:01:00Z")
 			job := core.NewJob(f.host("new"), "report", dueEvery(24*time.Hour), nil)
 			defer startLoop(t, job, succeed)()
-			time.Sleep(overlap)
-			expectProblem(t, job, problem)
-			stop()
-			for range 100 {
-				time.Sleep(15 * time.Minute)
-				expectProblem(t, job, "")
+			time.Sleep(test.overlap)
+			expectProblem(t, job, test.wantProblem)
+
+			stopOld()
+			for stopped := time.Now(); time.Since(stopped) < 25*time.Hour; { // beyond the next daily run
+				time.Sleep(15 * time.Minute) // The old schedule misses a due time, and its five minutes of grace.
+				expectHealthy(t, job)
 			}
 		})
 	}
 }
 
+// A process with a new schedule begins while the old one makes the run of 02:00, which is due by both schedules.
+// The old process's run at 02:20 still belongs to the deployment, and is not reported as a second schedule.
 func TestLoopDeployedDuringARunThatBothSchedulesHave(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		defer startLoop(t, core.NewJob(f.host("old"), "report", dueEvery(20*time.Minute), nil), workTenMinutes)()
-		time.Sleep(2*time.Hour + time.Minute)
-		job := f.hourly("new", core.JobOptions{})
+		sleepUntil(t, "2000-01-01T02:01:00Z")
+		job := f.hourlyJobOn("new", core.JobOptions{})
 		defer startLoop(t, job, succeed)()
-		time.Sleep(35 * time.Minute)
-		expectProblem(t, job, "")
+		sleepUntil(t, "2000-01-01T02:36:00Z")
+		expectHealthy(t, job)
 	})
 }
 
+// The run of 00:08 lasts until 00:18, so the next one, of 00:16, is two minutes late. A negative CatchUp leaves it out.
+// A tiny positive one does not, because a loop that was running at the due time may always be five minutes late.
 func TestOnlyANegativeCatchUpSkipsASlotDuringARun(t *testing.T) {
-	for catchUp, want := range map[time.Duration][]string{-1: {"a succeeded"}, time.Second: {"a running", "a succeeded"}} {
+	for catchUp, want := range map[time.Duration][]string{
+		-1:          {"a succeeded"},
+		time.Second: {"a running", "a succeeded"},
+	} {
 		inFleet(t, func(t *testing.T, f *fleet) {
 			job := core.NewJob(f.host("a"), "report", dueEvery(8*time.Minute), &core.JobOptions{CatchUp: catchUp})
 			defer startLoop(t, job, workTenMinutes)()
-			time.Sleep(20 * time.Minute)
-			expectHistory(t, job, want...)
+			sleepUntil(t, "2000-01-01T00:20:00Z")
+			expectHistoryNewestFirst(t, job, want...)
 		})
 	}
 }
 
+// The backend fails every request for ten minutes. Whatever the error, the loop goes on, and completes the run of 01:00.
 func TestLoopOutlastsItsBackend(t *testing.T) {
-	for _, failure := range []error{errors.New("unreachable"), fs.ErrPermission, &core.BackendError{Class: core.Refused, Err: errors.New("disk full")}} {
-		for from, want := range map[time.Duration][]string{55 * time.Minute: {"a succeeded"}, 65 * time.Minute: {"a succeeded", "a interrupted"}} {
+	const outage = 10 * time.Minute
+	diskFull := &core.BackendError{Class: core.Refused, Err: errors.New("disk full")}
+	for _, failure := range []error{errors.New("unreachable"), fs.ErrPermission, diskFull} {
+		for _, test := range []struct {
+			begins time.Duration // the outage, after midnight
+			want   []string
+		}{
+			{begins: time.Hour - outage/2, want: []string{"a succeeded"}},                       // The run starts late.
+			{begins: time.Hour + 5*time.Minute, want: []string{"a succeeded", "a interrupted"}}, // The run loses its lock.
+		} {
 			inFleet(t, func(t *testing.T, f *fleet) {
-				begin := time.Now().Add(from)
-				f.lease = time.Minute
+				begin := time.Now().Add(test.begins)
+				f.lease = outage / 10
 				f.fault = func(context.Context, memory.Message) error {
-					if since := time.Since(begin); since > 0 && since < 10*time.Minute {
+					if since := time.Since(begin); since > 0 && since < outage {
 						return failure
 					}
 					return nil
 				}
-				job := f.hourly("a", core.JobOptions{})
+				job := f.hourlyJobOn("a", core.JobOptions{})
 				defer startLoop(t, job, workTenMinutes)()
-				time.Sleep(110 * time.Minute)
-				expectHistory(t, job, want...)
+				sleepUntil(t, "2000-01-01T01:50:00Z")
+				expectHistoryNewestFirst(t, job, test.want...)
 			})
 		}
 	}
 }
 
+// Loop returns by itself only if going on is pointless.
 func TestLoopEnds(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		ctx, p := t.Context(), f.host("a")
-		expectError(t, core.NewJob(p, "report", nil, nil).Loop(ctx, nil), core.ErrInvalid)
-		expectError(t, core.NewJob(p, "", core.Daily(nil), nil).Loop(ctx, nil), core.ErrInvalid)
-		expectError(t, core.NewJob(p, "once", dueTimes{time.Now().Add(time.Hour)}, nil).Loop(ctx, succeed), nil)
-		f.expectEvents("started succeeded")
+		ctx := t.Context()
+		p := f.host("a")
+
+		// The job has no schedule, or no name.
+		expectError(t, core.NewJob(p, "report", nil, nil).Loop(ctx, panicIfCalled), core.ErrInvalid)
+		expectError(t, core.NewJob(p, "", core.Daily(time.UTC), nil).Loop(ctx, panicIfCalled), core.ErrInvalid)
+
+		// The only due time of the schedule is done.
+		expectNilError(t, core.NewJob(p, "once", dueTimes{time.Now().Add(time.Hour)}, nil).Loop(ctx, succeed))
+		f.expectNewEvents("started succeeded")
+
+		// The provider is closed before the next due time.
 		time.AfterFunc(time.Minute, func() { p.Close() })
-		expectError(t, core.NewJob(p, "report", dueEvery(time.Hour), nil).Loop(ctx, nil), core.ErrClosed)
+		expectError(t, core.NewJob(p, "report", dueEvery(time.Hour), nil).Loop(ctx, panicIfCalled), core.ErrClosed)
+
+		// The very first request is denied.
 		f.fault = func(context.Context, memory.Message) error { return fs.ErrPermission }
-		expectError(t, f.hourly("b", core.JobOptions{}).Loop(ctx, nil), fs.ErrPermission)
+		expectError(t, f.hourlyJobOn("b", core.JobOptions{}).Loop(ctx, panicIfCalled), fs.ErrPermission)
 	})
 }
 
+// An hourly loop reads the wall clock once a minute, so it follows a step of that clock, which here comes at 01:10.
 // A suspended machine looks like a step forward: the wall clock has moved, and timers have not.
 func TestLoopFollowsTheWallClock(t *testing.T) {
 	for _, test := range []struct {
 		step, catchUp time.Duration
-		want          string
+		wantRuns      string // by the wall clock, up to two hours after the step
 	}{
-		{3 * time.Hour, 0, "01:00 04:11 05:00 06:00"},
-		{3 * time.Hour, time.Minute, "01:00 05:00 06:00"},
-		{-30 * time.Minute, 0, "01:00 02:00"},
+		{step: 3 * time.Hour, wantRuns: "01:00 04:11 05:00 06:00"},                 // 04:00 is caught up a minute after the step.
+		{step: 3 * time.Hour, catchUp: time.Minute, wantRuns: "01:00 05:00 06:00"}, // It is too late for 04:00.
+		{step: -30 * time.Minute, wantRuns: "01:00 02:00"},                         // 01:00 comes twice, and runs once.
 	} {
 		inFleet(t, func(t *testing.T, f *fleet) {
-			stepAt := time.Now().Add(70 * time.Minute)
-			now := func() time.Time {
+			stepAt := time.Now().Add(time.Hour + 10*time.Minute)
+			wallClock := func() time.Time {
 				if time.Now().After(stepAt) {
 					return time.Now().Add(test.step)
 				}
 				return time.Now()
 			}
-			var starts []string
-			stop := startLoop(t, f.hourly("a", core.JobOptions{Now: now, CatchUp: test.catchUp}), func(context.Context) error {
-				starts = append(starts, now().UTC().Format("15:04"))
+			var runs []string
+			stop := startLoop(t, f.hourlyJobOn("a", core.JobOptions{Now: wallClock, CatchUp: test.catchUp}), func(context.Context) error {
+				runs = append(runs, wallClock().UTC().Format("15:04"))
 				return nil
 			})
-			time.Sleep(190 * time.Minute)
-			if stop(); strings.Join(starts, " ") != test.want {
-				t.Errorf("%+v: the runs were at %v", test, starts)
+			time.Sleep(time.Until(stepAt) + 2*time.Hour)
+			stop()
+			if got := strings.Join(runs, " "); got != test.wantRuns {
+				t.Errorf("with a step of %v and CatchUp %v the runs were at %s, want %s", test.step, test.catchUp, got, test.wantRuns)
 			}
 		})
 	}
 }
 
+// Between due times, a thousand loops cost the backend nothing: no message, no hold and no wait.
 func TestLoopsThatAreIdleSendNothing(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		var messages atomic.Int64
-		f.lease = 15 * time.Second
+		f.lease = 15 * time.Second // A hold would have to be renewed many times.
 		f.fault = func(context.Context, memory.Message) error {
 			messages.Add(1)
 			return nil
 		}
 		p := f.host("a")
 		for i := range 1000 {
-			defer startLoop(t, core.NewJob(p, strconv.Itoa(i), dueEvery(time.Hour), nil), nil)()
+			defer startLoop(t, core.NewJob(p, strconv.Itoa(i), dueEvery(time.Hour), nil), panicIfCalled)()
 		}
 		messages.Store(0)
 		time.Sleep(5 * time.Minute)
 		if a, _ := core.ActivityOf(p); messages.Load() > 0 || len(a.Holds)+len(a.Waits) > 0 {
-			t.Errorf("%d messages; the provider has %+v", messages.Load(), a)
+			t.Errorf("%d messages; the provider has %+v; want none of either", messages.Load(), a)
 		}
 	})
 }
 
+// An hourly job is paused from midnight until 02:30. It stays healthy, skips 01:00 and 02:00, and runs again at 03:00.
+// A loop that begins after the pause does not catch up either.
 func TestLoopSkipsPausedSlots(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		ctx, job := t.Context(), f.hourly("a", core.JobOptions{})
+		const (
+			pause = 2*time.Hour + 30*time.Minute
+			step  = 10 * time.Minute
+		)
+		ctx := t.Context()
+		job := f.hourlyJobOn("a", core.JobOptions{})
 		defer startLoop(t, job, succeed)()
-		expectError(t, job.Pause(ctx, time.Now()), core.ErrInvalid)
-		expectError(t, job.Pause(ctx, time.Now().Add(150*time.Minute)), nil)
-		for minute := 10; minute < 180; minute += 10 {
-			time.Sleep(10 * time.Minute)
-			if s := expectProblem(t, job, ""); s.PausedUntil.IsZero() != (minute >= 150) {
-				t.Errorf("after %d minutes: %+v", minute, s)
+		expectError(t, job.Pause(ctx, time.Now()), core.ErrInvalid) // A pause must end in the future.
+		expectNilError(t, job.Pause(ctx, time.Now().Add(pause)))
+		for elapsed := step; elapsed < 3*time.Hour; elapsed += step {
+			time.Sleep(step)
+			paused := !expectHealthy(t, job).PausedUntil.IsZero()
+			if want := elapsed < pause; paused != want {
+				t.Errorf("after %v the status shows a pause: %v, want %v", elapsed, paused, want)
 			}
 		}
-		startLoop(t, f.hourly("b", core.JobOptions{}), succeed)()
-		time.Sleep(20 * time.Minute)
-		expectError(t, f.expectEvents(strings.Repeat("skipped ", 2) + "started succeeded")[0].Err, core.ErrPaused)
+
+		startAndStopLoop(t, f.hourlyJobOn("b", core.JobOptions{}), succeed) // at 02:50
+		sleepUntil(t, "2000-01-01T03:10:00Z")
+		skipped := f.expectNewEvents("skipped skipped started succeeded")[0]
+		expectError(t, skipped.Err, core.ErrPaused)
 	})
 }
 
+// A start that is four minutes early waits for its due time. If JobOptions.Wait is too short for that, it runs at once.
 func TestJobWaitsForItsDueTime(t *testing.T) {
-	for wait, minute := range map[time.Duration]int{0: 0, time.Hour: 0, time.Minute: 56, -1: 56} {
+	for wait, want := range map[time.Duration]string{
+		0:           "01:00", // no limit
+		time.Hour:   "01:00",
+		time.Minute: "00:56",
+		tryLockOnce: "00:56",
+	} {
 		inFleet(t, func(t *testing.T, f *fleet) {
-			time.Sleep(56 * time.Minute)
-			job := f.hourly("a", core.JobOptions{Wait: wait})
-			expectError(t, job.Run(t.Context(), succeed), nil)
-			if run := expectHistory(t, job, "a succeeded")[0]; run.Start.UTC().Minute() != minute {
-				t.Errorf("with Wait %v the run starts at %v", wait, run.Start)
+			sleepUntil(t, "2000-01-01T00:56:00Z")
+			job := f.hourlyJobOn("a", core.JobOptions{Wait: wait})
+			expectNilError(t, job.Run(t.Context(), succeed))
+			run := expectHistoryNewestFirst(t, job, "a succeeded")[0]
+			if got := run.Start.UTC().Format("15:04"); got != want {
+				t.Errorf("with Wait %v the run starts at %s, want %s", wait, got, want)
 			}
 		})
 	}
 }
 
-// The clock skips this midnight, so the slot of the day is an hour before the day begins.
+// In Santiago the clock jumps from 24:00 to 01:00 on this night, so the next day has no midnight. A daily
+// loop that starts at the jump is punctual, and runs although CatchUp allows only a minute.
 func TestLoopIsNotLateForASkippedMidnight(t *testing.T) {
 	santiago, _ := time.LoadLocation("America/Santiago")
 	inFleet(t, func(t *testing.T, f *fleet) {
 		sleepUntil(t, "2026-09-05T23:00:00-04:00")
 		defer startLoop(t, core.NewJob(f.host("a"), "report", core.Daily(santiago), &core.JobOptions{CatchUp: time.Minute}), succeed)()
 		time.Sleep(2 * time.Hour)
-		f.expectEvents("started succeeded")
+		f.expectNewEvents("started succeeded")
 	})
 }
 
-// The run of 02:00 has failed, and both schedules have that slot.
+// The run of 02:00 fails, and a deployment changes the job from hourly to every two hours. The new loop has no reason to
+// repeat that run. It still stores its schedule, so the job is not overdue when 03:00 passes without a run.
 func TestLoopWhoseScheduleChangesAfterAFailure(t *testing.T) {
-	for after, attempts := range map[time.Duration]int{time.Minute: 1, 70 * time.Minute: 0} {
+	for _, test := range []struct {
+		deployedAt string
+		attempts   int
+	}{
+		{deployedAt: "2000-01-01T02:01:00Z", attempts: 1}, // No attempt is left.
+		{deployedAt: "2000-01-01T03:10:00Z"},              // The hour of the failed run is over.
+	} {
 		inFleet(t, func(t *testing.T, f *fleet) {
-			time.Sleep(2 * time.Hour)
-			_ = f.hourly("a", core.JobOptions{}).Run(t.Context(), fail)
-			time.Sleep(after)
-			job := core.NewJob(f.host("b"), "report", dueEvery(2*time.Hour), &core.JobOptions{Attempts: attempts})
+			sleepUntil(t, "2000-01-01T02:00:00Z")
+			_ = f.hourlyJobOn("a", core.JobOptions{}).Run(t.Context(), fail)
+
+			sleepUntil(t, test.deployedAt)
+			job := core.NewJob(f.host("b"), "report", dueEvery(2*time.Hour), &core.JobOptions{Attempts: test.attempts})
 			defer startLoop(t, job, succeed)()
-			time.Sleep(90*time.Minute - after)
-			expectHistory(t, job, "a failed")
+
+			sleepUntil(t, "2000-01-01T03:30:00Z")
+			expectHistoryNewestFirst(t, job, "a failed")
 			if s := expectProblem(t, job, "failed"); s.Overdue {
-				t.Errorf("the status waits for the former schedule: %+v", s)
+				t.Errorf("the job is overdue by the former schedule: %+v", s)
 			}
 		})
 	}
 }
 
+// Another program has stored a value in the job's lock. The loop skips its start and lists the job as blocked,
+// but goes on, and runs the job once the value is cleared.
 func TestLoopOutlastsAForeignValue(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		p := f.host("other")
-		store(t, p, "report", "progress")
-		defer startLoop(t, f.hourly("a", core.JobOptions{}), succeed)()
+		storeValue(t, p, "report", "progress")
+		defer startLoop(t, f.hourlyJobOn("a", core.JobOptions{}), succeed)()
 		if list, err := core.ListJobs(t.Context(), p); len(list) != 1 || list[0].State != core.JobBlocked {
-			t.Errorf("the jobs are %+v, %v", list, err)
+			t.Errorf("the jobs are %+v, %v; want one that is blocked", list, err)
 		}
-		store(t, p, "report", "")
-		time.Sleep(90 * time.Minute)
-		expectError(t, f.expectEvents("skipped started succeeded")[0].Err, core.ErrInvalid)
+
+		storeValue(t, p, "report", "")
+		time.Sleep(90 * time.Minute) // past one due time
+		skipped := f.expectNewEvents("skipped started succeeded")[0]
+		expectError(t, skipped.Err, core.ErrInvalid)
 	})
 }
 
-// A thousand first runs that each search their history exceed the limit of holds on PostgreSQL.
+// The first run of a new job sends no more messages than a later one, so it does not search the empty history.
+// A thousand new jobs that did so would exceed the limit of holds on PostgreSQL.
 func TestLoopsFirstRunCostsNoMoreThanItsSecond(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		var messages atomic.Int64
@@ -309,88 +411,101 @@ func TestLoopsFirstRunCostsNoMoreThanItsSecond(t *testing.T) {
 			messages.Add(1)
 			return nil
 		}
-		time.Sleep(time.Minute)
-		defer startLoop(t, f.hourly("a", core.JobOptions{}), succeed)()
+		time.Sleep(time.Minute) // so that each of the hours below contains one whole run
+		defer startLoop(t, f.hourlyJobOn("a", core.JobOptions{}), succeed)()
 		messages.Store(0)
 		time.Sleep(time.Hour)
 		first := messages.Swap(0)
 		time.Sleep(time.Hour)
 		if second := messages.Load(); first > second {
-			t.Errorf("the first run takes %d messages, and the second %d", first, second)
+			t.Errorf("the first run takes %d messages, want at most the %d of the second", first, second)
 		}
 	})
 }
 
+// With NoRetry, a failure of the function itself is final for the day. A run that a shutdown has cut short is still
+// repeated. Host a is shut down a minute after its run began, and then host b starts the job.
 func TestNoRetryRepeatsOnlyWhatWasCutShort(t *testing.T) {
-	failLater := func(err error) func(context.Context) error {
+	workAndReturn := func(err error) func(context.Context) error {
 		return func(ctx context.Context) error { return errors.Join(workTenMinutes(ctx), err) }
 	}
+	draining := core.JobOptions{Drain: true} // The shutdown lets the function finish.
 	for name, test := range map[string]struct {
 		opts core.JobOptions
-		fn   func(context.Context) error
-		want error // of the next host
+		fn   func(context.Context) error // of host a
+		want error                       // of host b; nil if it repeats the run
 	}{
 		"a failure":                {fn: fail, want: core.ErrNoAttemptsLeft},
 		"a timeout":                {opts: core.JobOptions{MaxTime: time.Second}, fn: workTenMinutes, want: core.ErrNoAttemptsLeft},
-		"a shutdown":               {fn: workTenMinutes},
-		"a failure while draining": {opts: core.JobOptions{Drain: true}, fn: failLater(errMail), want: core.ErrNoAttemptsLeft},
-		"a signal while draining":  {opts: core.JobOptions{Drain: true}, fn: failLater(core.ErrInterrupted)},
+		"a shutdown":               {fn: workTenMinutes, want: nil},
+		"a failure while draining": {opts: draining, fn: workAndReturn(errMail), want: core.ErrNoAttemptsLeft},
+		"a signal while draining":  {opts: draining, fn: workAndReturn(core.ErrInterrupted), want: nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inFleet(t, func(t *testing.T, f *fleet) {
 				test.opts.NoRetry = true
-				stop := startLoop(t, f.daily("a", test.opts), test.fn)
+				stop := startLoop(t, f.dailyJobOn("a", test.opts), test.fn)
 				time.Sleep(time.Minute)
 				stop()
-				expectError(t, f.daily("b", test.opts).Run(t.Context(), succeed), test.want)
+				expectError(t, f.dailyJobOn("b", test.opts).Run(t.Context(), succeed), test.want)
 			})
 		})
 	}
 }
 
+// A retired job is never overdue. A loop ends the retirement, but catches nothing up, and the hours in
+// between do not count as missed.
 func TestRetiredJobBeginsAnew(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		job := f.hourly("a", core.JobOptions{})
-		expectError(t, job.Retire(t.Context()), nil)
+		job := f.hourlyJobOn("a", core.JobOptions{})
+		expectNilError(t, job.Retire(t.Context())) // This does nothing to an unknown job.
 		expectProblem(t, job, "never run")
-		expectError(t, job.Run(t.Context(), succeed), nil)
-		expectError(t, job.Retire(t.Context()), nil)
-		time.Sleep(210 * time.Minute)
-		expectProblem(t, job, "")
-		startLoop(t, job, succeed)()
-		f.expectEvents("started succeeded")
-		time.Sleep(time.Hour)
+
+		expectNilError(t, job.Run(t.Context(), succeed))
+		expectNilError(t, job.Retire(t.Context()))
+		sleepUntil(t, "2000-01-01T03:30:00Z")
+		expectHealthy(t, job)
+
+		startAndStopLoop(t, job, succeed)
+		f.expectNewEvents("started succeeded") // only the run before the retirement
+		time.Sleep(time.Hour)                  // Nobody makes the run of 04:00.
 		if s := expectProblem(t, job, "overdue"); s.MissedRuns != 0 {
-			t.Errorf("the status is %+v", s)
+			t.Errorf("the status counts %d missed runs, want none", s.MissedRuns)
 		}
 	})
 }
 
+// A program starts before a due time, but can begin its loop only after it. With JobOptions.Since the loop
+// runs a new job for that due time, unless CatchUp says that it is too late.
 func TestNewJobCountsFromSince(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		began := time.Now()
-		time.Sleep(61 * time.Minute)
-		startLoop(t, f.hourly("late", core.JobOptions{}), succeed)()
-		startLoop(t, f.hourly("early", core.JobOptions{Since: began}), succeed)()
-		expectHistory(t, f.hourly("monitor", core.JobOptions{}), "early succeeded")
+		programStart := time.Now()
+		sleepUntil(t, "2000-01-01T01:01:00Z")
+		startAndStopLoop(t, f.hourlyJobOn("without-since", core.JobOptions{}), succeed)
+		startAndStopLoop(t, f.hourlyJobOn("with-since", core.JobOptions{Since: programStart}), succeed)
+		expectHistoryNewestFirst(t, f.hourlyJobOn("monitor", core.JobOptions{}), "with-since succeeded")
+		f.expectNewEvents("started succeeded")
 
-		time.Sleep(time.Hour) // CatchUp still counts up to the present.
-		began = time.Now()
-		time.Sleep(3 * time.Minute)
-		startLoop(t, f.hourly("too late", core.JobOptions{Since: began, CatchUp: 2 * time.Minute}), succeed)()
-		f.expectEvents("started succeeded")
+		// CatchUp counts up to the beginning of the loop: 02:01 would be in time for 02:00, but 02:04 is not.
+		sleepUntil(t, "2000-01-01T02:01:00Z")
+		programStart = time.Now()
+		sleepUntil(t, "2000-01-01T02:04:00Z")
+		startAndStopLoop(t, f.hourlyJobOn("too-late", core.JobOptions{Since: programStart, CatchUp: 2 * time.Minute}), succeed)
+		f.expectNewEvents("")
 	})
 }
 
+// Staging and production share a job by mistake. A start that finds the job done by another environment
+// says so in its error, and the job stays healthy. An empty Environment is never compared.
 func TestAnotherEnvironmentIsReportedButHealthy(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		expectError(t, f.daily("a", core.JobOptions{Environment: "staging"}).Run(t.Context(), succeed), nil)
+		expectNilError(t, f.dailyJobOn("a", core.JobOptions{Environment: "staging"}).Run(t.Context(), succeed))
 		for environment, differs := range map[string]bool{"staging": false, "": false, "production": true} {
-			job := f.daily("b", core.JobOptions{Environment: environment})
+			job := f.dailyJobOn("b", core.JobOptions{Environment: environment})
 			if err := job.Run(t.Context(), succeed); !errors.Is(err, core.ErrDone) || errors.Is(err, core.ErrOtherEnvironment) != differs {
-				t.Errorf("in %q, Run returned %v", environment, err)
+				t.Errorf("in %q, Run returned %v; want ErrDone, with ErrOtherEnvironment: %v", environment, err, differs)
 			}
-			expectProblem(t, job, "")
+			expectHealthy(t, job)
 		}
 	})
 }

@@ -13,42 +13,49 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
+// delayEachMessage makes each request and each reply take d, as on a slow network.
 func delayEachMessage(d time.Duration) memory.Fault {
 	return func(ctx context.Context, _ memory.Message) error { return driver.Sleep(ctx, d) }
 }
 
-// Reading and listing take 7 s here, which must not count against the time for writing the record.
+// On a slow server, the requests before a new job's first run take longer than the usual 10 s that its writes get.
+// The job still starts at its first try, which is the only one that this Wait allows.
 func TestJobStartsAtOnceOnASlowServer(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		f.fault = delayEachMessage(550 * time.Millisecond)
-		expectError(t, f.daily("a", core.JobOptions{Wait: -1}).Run(t.Context(), succeed), nil)
+		const roundTrip = 1100 * time.Millisecond // Reading and listing alone then take about 7 s.
+		f.fault = delayEachMessage(roundTrip / 2)
+		expectNilError(t, f.dailyJobOn("a", core.JobOptions{Wait: tryLockOnce}).Run(t.Context(), succeed))
 	})
 }
 
+// The function panics just before MaxTime, and the limit passes while a slow backend records the panic.
+// The panic reaches the caller, and no timeout is reported.
 func TestTheTimeLimitEndsWithAPanic(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		f.fault = delayEachMessage(100 * time.Millisecond) // The limit passes while the panic is recorded.
+		const limit = time.Minute
+		f.fault = delayEachMessage(100 * time.Millisecond)
 		defer func() {
 			timedOut := slices.ContainsFunc(f.events, func(e core.Event) bool { return e.Type == core.EventJobTimedOut })
-			if recover() == nil || timedOut {
-				t.Errorf("want a panic and no timeout; the events are %v", f.events)
+			if v := recover(); v == nil || timedOut {
+				t.Errorf("the panic is %v, and the events are %v; want a panic and no timeout", v, f.events)
 			}
 		}()
-		_ = f.daily("a", core.JobOptions{MaxTime: time.Minute}).Run(t.Context(), func(context.Context) error {
-			time.Sleep(time.Minute - time.Millisecond)
+		_ = f.dailyJobOn("a", core.JobOptions{MaxTime: limit}).Run(t.Context(), func(context.Context) error {
+			time.Sleep(limit - time.Millisecond)
 			panic("bug")
 		})
 	})
 }
 
-// The clocks are set back between the starts, so the later ones come at 23:30, and wait for midnight.
+// When daylight saving time ends, a start 24 hours after one at 00:30 comes at 23:30, and waits for midnight. Standbys
+// allows one such wait. A call that gives up frees the place, so the next call waits too, instead of returning ErrDone.
 func TestACancelledEarlyStartFreesItsPlaceAsAStandby(t *testing.T) {
 	berlin, err := time.LoadLocation("Europe/Berlin")
-	expectError(t, err, nil)
+	expectNilError(t, err)
 	inFleet(t, func(t *testing.T, f *fleet) {
-		sleepUntil(t, "2000-10-28T22:30:00Z")
+		sleepUntil(t, "2000-10-29T00:30:00+02:00")
 		job := core.NewJob(f.host("a"), "report", core.Daily(berlin), &core.JobOptions{Standbys: 1})
-		expectError(t, job.Run(t.Context(), succeed), nil)
+		expectNilError(t, job.Run(t.Context(), succeed))
 		time.Sleep(24 * time.Hour)
 		for range 2 {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -58,9 +65,10 @@ func TestACancelledEarlyStartFreesItsPlaceAsAStandby(t *testing.T) {
 	})
 }
 
+// Retire is a single write for a job that has run, so a crash cannot leave it half done.
 func TestRetiringAListedJobTakesOneWrite(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		expectError(t, f.daily("a", core.JobOptions{}).Run(t.Context(), succeed), nil)
+		expectNilError(t, f.dailyJobOn("a", core.JobOptions{}).Run(t.Context(), succeed))
 		var writes atomic.Int32
 		f.fault = func(_ context.Context, m memory.Message) error {
 			if m.Op == memory.OpWriteWord && m.Reply {
@@ -68,18 +76,20 @@ func TestRetiringAListedJobTakesOneWrite(t *testing.T) {
 			}
 			return nil
 		}
-		expectError(t, f.daily("b", core.JobOptions{}).Retire(t.Context()), nil)
+		expectNilError(t, f.dailyJobOn("b", core.JobOptions{}).Retire(t.Context()))
 		if n := writes.Load(); n != 1 {
-			t.Errorf("%d writes", n)
+			t.Errorf("%d writes, want 1", n)
 		}
 	})
 }
 
-// An outage is logged after a minute, which a single restart may not last.
+// The default log reports an outage once it has lasted a minute, which a single restart of a job may not.
+// So all contexts of a Restarter carry the same record of when the outage began.
 func TestRestartsShareOneOutage(t *testing.T) {
 	var r core.Restarter
 	first := wait.Of(r.Context(t.Context())).Outage
-	if first == nil || first != wait.Of(r.Context(t.Context())).Outage {
-		t.Error("each restart measures the outage anew")
+	second := wait.Of(r.Context(t.Context())).Outage
+	if first == nil || first != second {
+		t.Errorf("two restarts have the outages %p and %p, want the same one, and not nil", first, second)
 	}
 }

@@ -2,50 +2,55 @@ package core_test
 
 import (
 	"context"
-	"runtime"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/distlock/distlock-go/core"
 )
 
-// leaveInterrupted leaves the record that a backup has of the job that made it.
+// leaveInterrupted leaves a run without an end, as in a backup that was made while the job ran.
 func leaveInterrupted(t *testing.T, job *core.Job) {
-	var run sync.WaitGroup
-	run.Go(func() {
-		_ = job.Run(t.Context(), func(context.Context) error {
-			runtime.Goexit()
-			return nil
-		})
-	})
-	run.Wait()
+	crashDuringRun(t, job)
 	expectProblem(t, job, "interrupted")
 }
 
+// A restored backup shows the hourly run of midnight as interrupted. After Skip the job is healthy, and nothing runs
+// until the next full hour. The interrupted run still counts as failed, and no hour counts as missed.
 func TestSkippedJobWaitsForItsNextDueTime(t *testing.T) {
+	const (
+		pastTheHour = 20 * time.Minute
+		untilDue    = time.Hour - pastTheHour
+		grace       = time.Minute
+	)
 	for name, schedule := range map[string]core.Schedule{"due times": dueEvery(time.Hour), "periods": core.Every(time.Hour, nil)} {
-		for _, age := range []time.Duration{20 * time.Minute, 200 * time.Minute} {
+		for _, age := range []time.Duration{pastTheHour, 3*time.Hour + pastTheHour} {
 			t.Run(name+" after "+age.String(), func(t *testing.T) {
 				inFleet(t, func(t *testing.T, f *fleet) {
-					job := core.NewJob(f.host("a"), "report", schedule, &core.JobOptions{Grace: time.Minute})
+					job := core.NewJob(f.host("a"), "report", schedule, &core.JobOptions{Grace: grace})
 					leaveInterrupted(t, job)
 					time.Sleep(age)
+
+					// Skip needs no schedule, and may be repeated. Neither a loop nor Run calls the function afterwards.
 					for range 2 {
-						expectError(t, core.NewJob(f.host("operator"), "report", nil, nil).Skip(t.Context()), nil)
-						expectProblem(t, job, "")
-						startLoop(t, job, fail)()
+						expectNilError(t, core.NewJob(f.host("operator"), "report", nil, nil).Skip(t.Context()))
+						expectHealthy(t, job)
+						startAndStopLoop(t, job, fail)
 					}
 					expectError(t, job.Run(t.Context(), fail), core.ErrDone)
-					s := expectProblem(t, job, "")
-					if s.State != core.JobSkipped || s.FailedRuns != 1 || time.Until(s.NextDue) != 40*time.Minute || time.Until(s.OverdueAt) != 41*time.Minute {
-						t.Errorf("the status is %+v", s)
+					s := expectHealthy(t, job)
+					if s.State != core.JobSkipped || s.FailedRuns != 1 {
+						t.Errorf("the status is %+v, want skipped, with one failed run", s)
 					}
+					if due, overdue := time.Until(s.NextDue), time.Until(s.OverdueAt); due != untilDue || overdue != untilDue+grace {
+						t.Errorf("the job is due in %v and overdue in %v, want %v and %v", due, overdue, untilDue, untilDue+grace)
+					}
+
+					// The next hour runs as usual.
 					defer startLoop(t, job, succeed)()
-					time.Sleep(41 * time.Minute)
-					expectHistory(t, job, "a succeeded", "a interrupted")
-					if s := expectProblem(t, job, ""); s.State != core.JobSucceeded || s.FailedRuns != 1 || s.MissedRuns != 0 {
-						t.Errorf("after the next run, the status is %+v", s)
+					time.Sleep(untilDue + grace)
+					expectHistoryNewestFirst(t, job, "a succeeded", "a interrupted")
+					if s := expectHealthy(t, job); s.State != core.JobSucceeded || s.FailedRuns != 1 || s.MissedRuns != 0 {
+						t.Errorf("the status is %+v, want succeeded, with one failed run and no missed one", s)
 					}
 				})
 			})
@@ -53,44 +58,50 @@ func TestSkippedJobWaitsForItsNextDueTime(t *testing.T) {
 	}
 }
 
+// A job has had the only run of its schedule. After Skip it is healthy, whether that run has failed or succeeded.
 func TestSkippedJobThatIsNeverDueAgainIsHealthy(t *testing.T) {
 	for _, lastRun := range []func(context.Context) error{fail, succeed} {
 		inFleet(t, func(t *testing.T, f *fleet) {
-			job := core.NewJob(f.host("a"), "last", twoTicks{time.Now()}, nil)
+			job := core.NewJob(f.host("a"), "last", dueTimes{time.Now()}, nil)
 			_ = job.Run(t.Context(), lastRun)
 			time.Sleep(time.Hour)
-			expectError(t, job.Skip(t.Context()), nil)
-			expectProblem(t, job, "")
+			expectNilError(t, job.Skip(t.Context()))
+			expectHealthy(t, job)
 		})
 	}
 }
 
+// Skip needs the job's lock, so during a run it fails if it may not wait, and otherwise waits.
+// If that run succeeds, Skip changes nothing.
 func TestSkipWaitsForARunAndKeepsItsSuccess(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		job := f.daily("a", core.JobOptions{})
+		job := f.dailyJobOn("a", core.JobOptions{})
 		defer startLoop(t, job, workTenMinutes)()
 		time.Sleep(time.Minute)
-		expectError(t, f.daily("b", core.JobOptions{Wait: -1}).Skip(t.Context()), core.ErrNotAcquired)
-		expectError(t, f.daily("c", core.JobOptions{}).Skip(t.Context()), nil)
-		if s := expectProblem(t, job, ""); s.State != core.JobSucceeded || s.LastRun == nil {
-			t.Errorf("the status is %+v", s)
+		expectError(t, f.dailyJobOn("b", core.JobOptions{Wait: tryLockOnce}).Skip(t.Context()), core.ErrNotAcquired)
+		expectNilError(t, f.dailyJobOn("c", core.JobOptions{}).Skip(t.Context()))
+		if s := expectHealthy(t, job); s.State != core.JobSucceeded || s.LastRun == nil {
+			t.Errorf("the status is %+v, want succeeded, with its last run", s)
 		}
 	})
 }
 
+// A loop usually repeats an interrupted run, but not one from before the job was retired. That holds for later loops too,
+// although the first loop ends the retirement.
 func TestRetiredRunIsNotTakenOver(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		job := f.hourly("a", core.JobOptions{})
+		job := f.hourlyJobOn("a", core.JobOptions{})
 		leaveInterrupted(t, job)
-		expectError(t, job.Retire(t.Context()), nil)
-		for range 3 { // The first loop ends the retirement.
-			startLoop(t, job, succeed)()
+		expectNilError(t, job.Retire(t.Context()))
+		for range 3 {
+			startAndStopLoop(t, job, succeed)
 		}
-		expectHistory(t, job, "a interrupted")
+		expectHistoryNewestFirst(t, job, "a interrupted")
 
+		// A run that is interrupted after the retirement is repeated as usual.
 		time.Sleep(time.Hour)
 		leaveInterrupted(t, job)
-		startLoop(t, job, succeed)()
-		expectHistory(t, job, "a succeeded", "a interrupted", "a interrupted")
+		startAndStopLoop(t, job, succeed)
+		expectHistoryNewestFirst(t, job, "a succeeded", "a interrupted", "a interrupted")
 	})
 }

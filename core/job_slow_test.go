@@ -11,6 +11,8 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
+// Each reply takes three seconds, as from an overloaded server. An hourly job still succeeds each time,
+// and has every run in its history.
 func TestJobRunsWhileRepliesAreLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := open(t, &memory.Options{Fault: func(ctx context.Context, m memory.Message) error {
@@ -20,14 +22,15 @@ func TestJobRunsWhileRepliesAreLate(t *testing.T) {
 			return nil
 		}})
 		job := core.NewJob(p, "report", dueEvery(time.Hour), nil)
-		for range 3 {
+		const hours = 3
+		for range hours {
 			if err := job.Run(t.Context(), succeedAtOnce); err != nil {
 				t.Error(err)
 			}
 			time.Sleep(time.Hour)
 		}
-		if runs, err := job.History(t.Context()); len(runs) != 3 {
-			t.Errorf("the history has %d runs: %v", len(runs), err)
+		if runs, err := job.History(t.Context()); len(runs) != hours {
+			t.Errorf("the history has %d runs (%v), want %d", len(runs), err, hours)
 		}
 	})
 }

@@ -18,10 +18,30 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
+// tryLockOnce is the JobOptions.Wait of a call that does not wait.
+const tryLockOnce time.Duration = -1
+
+// errWork is a failure of a job's own function.
+var errWork = errors.New("the work has failed")
+
 func succeed(context.Context) error { return nil }
 
+func failWithErrWork(context.Context) error { return errWork }
+
+// panicIfCalled is the function of a call that must not get as far as running it.
+func panicIfCalled(context.Context) error { panic("the function must not be called") }
+
+func expectNilError(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Errorf("the error is %v, want none", err)
+	}
+}
+
+// fail returns an error of two lines, of which a job records the first.
 func fail(context.Context) error { return errors.New("disk full\nsecond line") }
 
+// expectError checks that err matches want, or is nil if want is.
 func expectError(t *testing.T, err, want error) {
 	t.Helper()
 	if !errors.Is(err, want) {
@@ -29,6 +49,7 @@ func expectError(t *testing.T, err, want error) {
 	}
 }
 
+// expectState checks the state of the job, and returns its status.
 func expectState(t *testing.T, job *core.Job, want core.JobState) core.JobStatus {
 	t.Helper()
 	status, err := job.Status(t.Context())
@@ -38,6 +59,7 @@ func expectState(t *testing.T, job *core.Job, want core.JobState) core.JobStatus
 	return status
 }
 
+// sleepUntil sleeps until a time in the format of RFC 3339. Virtual time begins at 2000-01-01T00:00:00Z.
 func sleepUntil(t *testing.T, when string) {
 	t.Helper()
 	at, err := time.Parse(time.RFC3339, when)
@@ -47,281 +69,377 @@ func sleepUntil(t *testing.T, when string) {
 	time.Sleep(time.Until(at))
 }
 
-// crash starts the job, which then records no end.
-func crash(t *testing.T, job *core.Job) {
+// crashDuringRun starts the job, whose function never returns. As after the death of a host, the lock is free and no end is recorded.
+func crashDuringRun(t *testing.T, job *core.Job) {
 	var run sync.WaitGroup
-	run.Go(func() { _ = job.Run(t.Context(), func(context.Context) error { runtime.Goexit(); return nil }) })
+	run.Go(func() {
+		_ = job.Run(t.Context(), func(context.Context) error {
+			runtime.Goexit()
+			return nil
+		})
+	})
 	run.Wait()
 }
 
+// The status follows an hourly job through its life: never run, failed, running, succeeded and overdue.
 func TestJobRecordsItsRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ctx, start, owner := t.Context(), time.Now(), core.Owner{Host: "web-1", PID: 7}
+		const runTime = time.Minute
+		ctx := t.Context()
+		start := time.Now() // midnight
+		owner := core.Owner{Host: "web-1", PID: 7}
 		job := core.NewJob(open(t, nil), "report", dueEvery(time.Hour), &core.JobOptions{Owner: owner})
 		expectState(t, job, core.JobNeverRun)
-		_ = job.Run(ctx, fail)
+
+		// The first attempt fails. The first line of its error is recorded.
+		_ = job.Run(ctx, func(context.Context) error { return errors.New("disk full\nsecond line") })
 		if s := expectState(t, job, core.JobFailed); s.LastRun.Error != "disk full" || s.Healthy() || !s.Done.IsZero() {
-			t.Errorf("after a failure: %+v, %+v", s, s.LastRun)
+			t.Errorf("the status is %+v, %+v; want unhealthy by a full disk, and nothing done", s, s.LastRun)
 		}
-		expectError(t, job.Run(ctx, func(ctx context.Context) error {
-			time.Sleep(time.Minute)
+
+		// The second attempt succeeds.
+		err := job.Run(ctx, func(context.Context) error {
+			time.Sleep(runTime)
 			expectState(t, job, core.JobRunning)
 			return nil
-		}), nil)
+		})
+		expectNilError(t, err)
 		s := expectState(t, job, core.JobSucceeded)
-		if r := s.LastRun; !r.Slot.Equal(start) || r.Attempt != 2 || r.Owner != owner || r.End.Sub(r.Start) != time.Minute || !s.LastSuccess.Equal(r.End) {
-			t.Errorf("after a success: %+v, %+v", s, r)
+		run := s.LastRun
+		if !run.Slot.Equal(start) || run.Attempt != 2 || run.Owner != owner || run.End.Sub(run.Start) != runTime {
+			t.Errorf("the run is %+v, want attempt 2 for %v by %v, which took %v", run, start, owner, runTime)
 		}
+		if !s.LastSuccess.Equal(run.End) {
+			t.Errorf("the last success is %v, want %v", s.LastSuccess, run.End)
+		}
+
+		// Nobody starts the job. At 01:01 it is within its five minutes of grace, and at 02:01 it is not.
 		for _, overdue := range []bool{false, true} {
 			time.Sleep(time.Hour)
 			if s := expectState(t, job, core.JobSucceeded); s.Overdue != overdue || s.Healthy() == overdue {
-				t.Errorf("at %v: %+v", time.Now(), s)
+				t.Errorf("at %v the status is %+v; want overdue and unhealthy: %v", time.Now(), s, overdue)
 			}
 		}
-		// A text that JSON makes six times as long still fits.
+
+		// A later failure keeps the last success, even with a huge error that JSON makes six times as long.
 		_ = job.Run(ctx, func(context.Context) error { return errors.New(strings.Repeat("<\xff", 1000)) })
-		if got := expectState(t, job, core.JobFailed); !got.LastSuccess.Equal(s.LastSuccess) {
-			t.Errorf("the last success is forgotten: %+v", got)
+		if got := expectState(t, job, core.JobFailed).LastSuccess; !got.Equal(s.LastSuccess) {
+			t.Errorf("the last success is %v, want %v", got, s.LastSuccess)
 		}
 	})
 }
 
+// Attempts limits the runs for one day on all hosts together, and a crash counts as one. The next day starts afresh.
 func TestJobLimitsAttempts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		const (
+			attempts    = 3
+			hosts       = 10
+			wantRuns    = attempts - 1 // after the crash
+			wantRefused = hosts - wantRuns
+		)
 		server := memory.NewServer()
-		host := func() *core.Job {
-			return core.NewJob(open(t, &memory.Options{Server: server}), "report", core.Daily(nil), &core.JobOptions{Attempts: 3})
+		jobOnNewHost := func() *core.Job {
+			return core.NewJob(open(t, &memory.Options{Server: server}), "report", core.Daily(time.UTC), &core.JobOptions{Attempts: attempts})
 		}
-		crash(t, host()) // A crash counts too.
-		expectState(t, host(), core.JobInterrupted)
+		crashDuringRun(t, jobOnNewHost())
+		expectState(t, jobOnNewHost(), core.JobInterrupted)
+
 		var runs, refused atomic.Int32
 		var all sync.WaitGroup
-		for range 10 {
+		for range hosts {
 			all.Go(func() {
-				if errors.Is(host().Run(t.Context(), func(ctx context.Context) error { runs.Add(1); return fail(ctx) }), core.ErrNoAttemptsLeft) {
+				err := jobOnNewHost().Run(t.Context(), func(context.Context) error {
+					runs.Add(1)
+					return errWork
+				})
+				if errors.Is(err, core.ErrNoAttemptsLeft) {
 					refused.Add(1)
 				}
 			})
 		}
 		all.Wait()
-		if runs.Load() != 2 || refused.Load() != 8 {
-			t.Errorf("%d hosts ran the job and %d were refused, want 2 and 8", runs.Load(), refused.Load())
+		if runs.Load() != wantRuns || refused.Load() != wantRefused {
+			t.Errorf("%d hosts ran the job and %d were refused, want %d and %d", runs.Load(), refused.Load(), wantRuns, wantRefused)
 		}
+
 		time.Sleep(24 * time.Hour)
-		expectError(t, host().Run(t.Context(), succeed), nil)
+		expectNilError(t, jobOnNewHost().Run(t.Context(), succeed))
 	})
 }
 
-// Neither a Job nor Once starts a function whose result cannot be stored.
+// Neither a Job nor Once starts a function whose result cannot be stored. The login may not write either the
+// value of the job's own lock, or the run record, which only a Job has.
 func TestJobDoesNotStartWithoutWriteAccess(t *testing.T) {
-	for _, denied := range []string{"report", "\x00distlock\x00run:"} {
+	const runRecords = "\x00distlock\x00run:" // the prefix of their internal locks
+	for _, denied := range []string{"report", runRecords} {
 		p := open(t, &memory.Options{Fault: func(_ context.Context, m memory.Message) error {
 			if m.Op == memory.OpWriteWord && strings.HasPrefix(m.Name, denied) {
 				return fs.ErrPermission
 			}
 			return nil
 		}})
-		expectError(t, core.NewJob(p, "report", core.Daily(nil), nil).Run(t.Context(), nil), fs.ErrPermission)
+		expectError(t, core.NewJob(p, "report", core.Daily(time.UTC), nil).Run(t.Context(), panicIfCalled), fs.ErrPermission)
 		if denied == "report" {
-			expectError(t, core.Once(t.Context(), p.NewLock("report"), midnight, nil), fs.ErrPermission)
+			expectError(t, core.Once(t.Context(), p.NewLock("report"), midnight, panicIfCalled), fs.ErrPermission)
 		}
 	}
 }
 
-// An outage of any length that begins at any message costs neither the slot nor its only attempt.
+// An outage before the function costs neither the run nor the job's only attempt. The test begins an outage
+// at the first message to the backend, then at the second, and so on for all messages before the function.
 func TestJobOutlastsAnOutageBeforeTheRun(t *testing.T) {
-	for first, reached := int32(1), true; reached; first++ {
+	const (
+		lease  = 15 * time.Second
+		outage = 4 * lease // A lock that the job has by then is lost.
+	)
+	hadOutage := true
+	for firstFailure := int32(1); hadOutage; firstFailure++ {
 		synctest.Test(t, func(t *testing.T) {
 			var messages atomic.Int32
-			var back atomic.Int64
+			var outageEnd atomic.Int64 // in Unix seconds; 0 before the outage
 			var ran atomic.Bool
-			p := open(t, &memory.Options{Lease: 15 * time.Second, Fault: func(context.Context, memory.Message) error {
-				if !ran.Load() && messages.Add(1) == first {
-					back.Store(time.Now().Add(time.Minute).Unix())
+			p := open(t, &memory.Options{Lease: lease, Fault: func(context.Context, memory.Message) error {
+				if !ran.Load() && messages.Add(1) == firstFailure {
+					outageEnd.Store(time.Now().Add(outage).Unix())
 				}
-				if time.Now().Unix() < back.Load() {
+				if time.Now().Unix() < outageEnd.Load() {
 					return errors.New("down")
 				}
 				return nil
 			}})
-			err := core.NewJob(p, "report", core.Daily(nil), &core.JobOptions{Attempts: 1}).Run(t.Context(), func(context.Context) error {
+			job := core.NewJob(p, "report", core.Daily(time.UTC), &core.JobOptions{Attempts: 1})
+			err := job.Run(t.Context(), func(context.Context) error {
 				ran.Store(true)
 				return nil
 			})
-			// An outage that begins with the very last message is still there for the final write.
-			if reached = back.Load() != 0; !ran.Load() {
-				t.Errorf("an outage from message %d on: %v", first, err)
+			// Run may fail all the same: an outage that begins just before the function also hits the writes after it.
+			if !ran.Load() {
+				t.Errorf("with an outage from message %d on, the function has not run: %v", firstFailure, err)
 			}
+			hadOutage = outageEnd.Load() != 0
 		})
 	}
 }
 
+// A host whose clock is a day or 90 years ahead marks a future day as done, which blocks the job on the other hosts.
+// An operator has two ways out: Force, or Reset and a new run.
 func TestJobAfterAClockWasAhead(t *testing.T) {
 	for _, ahead := range []time.Duration{24 * time.Hour, 90 * 365 * 24 * time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
-			ctx, p := t.Context(), open(t, nil)
-			wrong := core.NewJob(p, "report", core.Daily(nil), &core.JobOptions{Now: func() time.Time { return time.Now().Add(ahead) }})
-			job := core.NewJob(p, "report", core.Daily(nil), nil)
+			ctx := t.Context()
+			p := open(t, nil)
+			wrong := core.NewJob(p, "report", core.Daily(time.UTC), &core.JobOptions{Now: func() time.Time { return time.Now().Add(ahead) }})
+			job := core.NewJob(p, "report", core.Daily(time.UTC), nil)
 			for _, wayOut := range []func() error{
 				func() error { return job.Force(ctx, succeed) },
 				func() error { return errors.Join(job.Reset(ctx), job.Run(ctx, succeed)) },
 			} {
-				expectError(t, wrong.Run(ctx, succeed), nil)
-				expectError(t, job.Run(ctx, nil), core.ErrFutureSlot)
+				expectNilError(t, wrong.Run(ctx, succeed))
+				expectError(t, job.Run(ctx, panicIfCalled), core.ErrFutureSlot)
 				expectState(t, job, core.JobBlocked)
-				expectError(t, wayOut(), nil)
-				expectError(t, job.Run(ctx, nil), core.ErrDone)
+
+				expectNilError(t, wayOut())
+				expectError(t, job.Run(ctx, panicIfCalled), core.ErrDone) // for today
 				expectState(t, job, core.JobSucceeded)
 			}
 		})
 	}
 }
 
+// A job is due at midnight. At 23:59 Force runs for the last midnight, whereas Run is an early start for the coming one.
+// Once that one is done, no forced run undoes it, whether it succeeds or fails.
 func TestJobForceKeepsLaterSlotsDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ctx, start := t.Context(), time.Now()
-		job := core.NewJob(open(t, nil), "report", dueEvery(24*time.Hour), nil)
-		time.Sleep(24*time.Hour - time.Minute) // A run would be for tomorrow.
-		expectError(t, job.Force(ctx, func(ctx context.Context) error {
-			if slot := core.SlotFromContext(ctx); !slot.Equal(start) {
-				t.Errorf("Force uses up the slot %v", slot)
+		const (
+			day   = 24 * time.Hour
+			grace = 5 * time.Minute // the default of JobOptions.Grace
+		)
+		ctx := t.Context()
+		lastMidnight := time.Now()
+		comingMidnight := lastMidnight.Add(day)
+		job := core.NewJob(open(t, nil), "report", dueEvery(day), nil)
+		time.Sleep(day - time.Minute)
+		err := job.Force(ctx, func(ctx context.Context) error {
+			if slot := core.SlotFromContext(ctx); !slot.Equal(lastMidnight) {
+				t.Errorf("Force runs for %v, want %v", slot, lastMidnight)
 			}
 			return nil
-		}), nil)
-		expectError(t, job.Run(ctx, succeed), nil)
-		expectError(t, job.Force(ctx, succeed), nil)
-		if s := expectState(t, job, core.JobSucceeded); !s.OverdueAt.Equal(start.Add(48*time.Hour + 5*time.Minute)) {
-			t.Errorf("the job is done for %v, and overdue at %v", s.Done, s.OverdueAt)
+		})
+		expectNilError(t, err)
+		expectNilError(t, job.Run(ctx, succeed))
+
+		expectNilError(t, job.Force(ctx, succeed))
+		got := expectState(t, job, core.JobSucceeded).OverdueAt
+		if want := comingMidnight.Add(day + grace); !got.Equal(want) {
+			t.Errorf("the job is overdue at %v, want %v", got, want)
 		}
+
 		_ = job.Force(ctx, fail)
 		expectState(t, job, core.JobFailed)
-		expectError(t, job.Run(ctx, nil), core.ErrDone)
+		expectError(t, job.Run(ctx, panicIfCalled), core.ErrDone)
 	})
 }
 
-// Each test starts a daily job in Berlin again and again, across the end of daylight saving time on
-// 29 October 2000. Every day must run once, on that day.
+// Three hosts start a daily job in Berlin for five days, at times close to midnight. Every day must run once, on
+// that day. The last two cases cross the end of daylight saving time on 29 October 2000.
 func TestJobStartsNearTheEndOfAPeriod(t *testing.T) {
+	const (
+		hosts = 3
+		days  = 5
+		day   = 24 * time.Hour
+	)
 	berlin, _ := time.LoadLocation("Europe/Berlin")
 	for name, test := range map[string]struct {
 		first  string
 		every  time.Duration
-		starts int
-		jitter []time.Duration
+		jitter time.Duration // moves every second start
 	}{
-		"two seconds early":       {"2000-10-20T00:00:00+02:00", 24 * time.Hour, 5, []time.Duration{0, -2 * time.Second}},
-		"at 23:59 on three hosts": {"2000-10-20T23:59:00+02:00", 24 * time.Hour, 5, []time.Duration{0}},
-		"at 23:59:50":             {"2000-10-20T23:59:50+02:00", 24 * time.Hour, 5, []time.Duration{0}},
-		"by a daemon in UTC":      {"2000-10-28T00:30:00+02:00", 24 * time.Hour, 5, []time.Duration{0, time.Minute}},
-		"every ten minutes":       {"2000-10-28T00:00:00+02:00", 10 * time.Minute, 5 * 144, []time.Duration{0}},
+		"two seconds early":       {first: "2000-10-20T00:00:00+02:00", every: day, jitter: -2 * time.Second},
+		"at 23:59 on three hosts": {first: "2000-10-20T23:59:00+02:00", every: day},
+		"at 23:59:50":             {first: "2000-10-20T23:59:50+02:00", every: day},
+		"by a daemon in UTC":      {first: "2000-10-28T00:30:00+02:00", every: day, jitter: time.Minute},
+		"every ten minutes":       {first: "2000-10-28T00:00:00+02:00", every: 10 * time.Minute},
 	} {
 		synctest.Test(t, func(t *testing.T) {
+			var ran []int // the days of the year
+			work := func(ctx context.Context) error {
+				slot := core.SlotFromContext(ctx)
+				ran = append(ran, slot.YearDay())
+				if now := time.Now().In(berlin); now.YearDay() != slot.YearDay() {
+					t.Errorf("%s: the run for %v is at %v, want the same day", name, slot, now)
+				}
+				return nil
+			}
 			job := core.NewJob(open(t, nil), "report", core.Daily(berlin), nil)
 			sleepUntil(t, test.first)
-			var days []int
+
 			var all sync.WaitGroup
-			for i := range 3 * test.starts {
-				all.Go(func() {
-					time.Sleep(time.Duration(i/3)*test.every + test.jitter[i/3%len(test.jitter)] + time.Duration(i%3)*time.Millisecond)
-					err := job.Run(t.Context(), func(ctx context.Context) error {
-						if days = append(days, core.SlotFromContext(ctx).YearDay()); time.Now().In(berlin).YearDay() != days[len(days)-1] {
-							t.Errorf("%s: %v runs at %v", name, core.SlotFromContext(ctx), time.Now().In(berlin))
+			for start := range int(days * day / test.every) {
+				after := time.Duration(start) * test.every
+				if start%2 == 1 {
+					after += test.jitter
+				}
+				for host := range hosts {
+					all.Go(func() {
+						time.Sleep(after + time.Duration(host)*time.Millisecond)
+						if err := job.Run(t.Context(), work); err != nil && !errors.Is(err, core.ErrDone) {
+							t.Errorf("%s: Run returned %v, want nil or ErrDone", name, err)
 						}
-						return nil
 					})
-					if err != nil && !errors.Is(err, core.ErrDone) {
-						t.Errorf("%s: %v", name, err)
-					}
-				})
+				}
 			}
 			all.Wait()
-			if d := days[0]; !slices.Equal(days, []int{d, d + 1, d + 2, d + 3, d + 4}) {
-				t.Errorf("%s: the job ran for the days %v", name, days)
+			if d := ran[0]; !slices.Equal(ran, []int{d, d + 1, d + 2, d + 3, d + 4}) {
+				t.Errorf("%s: the job ran for the days %v, want %d days in a row", name, ran, days)
 			}
 		})
 	}
 }
 
-// A job that is started every minute is neither delayed nor run early on an ordinary day.
+// A daily job that is started every minute is not run early on an ordinary day: each start up to 23:59 finds
+// the day done, and the one at midnight runs.
 func TestJobStartedEveryMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		job := core.NewJob(open(t, nil), "report", core.Daily(nil), nil)
-		expectError(t, job.Run(t.Context(), succeed), nil)
-		for time.Sleep(22 * time.Hour); time.Now().Day() == 1; time.Sleep(time.Minute) {
-			expectError(t, job.Run(t.Context(), nil), core.ErrDone)
+		job := core.NewJob(open(t, nil), "report", core.Daily(time.UTC), nil)
+		expectNilError(t, job.Run(t.Context(), succeed))
+		sleepUntil(t, "2000-01-01T22:00:00Z")
+		for time.Now().UTC().Day() == 1 {
+			expectError(t, job.Run(t.Context(), panicIfCalled), core.ErrDone)
+			time.Sleep(time.Minute)
 		}
-		expectError(t, job.Run(t.Context(), succeed), nil)
+		expectNilError(t, job.Run(t.Context(), succeed))
 	})
 }
 
+// Once and a Job of the same name agree on which days are done, so a program can move from one to the other.
+// If a run of Once leaves the Job unable to tell which day a start is for, the Job reports an error.
 func TestJobAgreesWithOnce(t *testing.T) {
 	berlin, _ := time.LoadLocation("Europe/Berlin")
 	synctest.Test(t, func(t *testing.T) {
-		ctx, p := t.Context(), open(t, nil)
-		job, lock := core.NewJob(p, "report", core.Daily(berlin), nil), p.NewLock("report")
+		ctx := t.Context()
+		p := open(t, nil)
+		job := core.NewJob(p, "report", core.Daily(berlin), nil)
+		lock := p.NewLock("report")
 		today := func() time.Time { return core.SlotAt(core.Daily(berlin), time.Now()) }
 		sleepUntil(t, "2000-10-27T00:30:00+02:00")
-		expectError(t, job.Run(ctx, succeed), nil)
-		expectError(t, core.Once(ctx, lock, today(), nil), core.ErrDone)
+		expectNilError(t, job.Run(ctx, succeed))
+		expectError(t, core.Once(ctx, lock, today(), panicIfCalled), core.ErrDone)
+
+		// Once does the next two days. It writes no run record, so the status has no last run.
 		for range 2 {
 			time.Sleep(24 * time.Hour)
-			expectError(t, core.Once(ctx, lock, today(), succeed), nil)
-			expectError(t, job.Run(ctx, nil), core.ErrDone)
+			expectNilError(t, core.Once(ctx, lock, today(), succeed))
+			expectError(t, job.Run(ctx, panicIfCalled), core.ErrDone)
 			if s := expectState(t, job, core.JobSucceeded); s.LastRun != nil || s.Overdue || !s.Done.Equal(today()) {
-				t.Errorf("with a record that is behind: %+v", s)
+				t.Errorf("the status is %+v, want done for %v, not overdue, and no last run", s, today())
 			}
 		}
-		time.Sleep(24 * time.Hour) // 23:30 of the same day. Without a record nobody can know which day is meant.
-		if err := job.Run(ctx, nil); err == nil || errors.Is(err, core.ErrDone) {
-			t.Errorf("the job is skipped silently: %v", err)
+
+		// Daylight saving time ends on 29 October, so 24 hours later it is 23:30 of the same day.
+		// Only the time of the last start, which Once has not recorded, could show that the next day is meant.
+		time.Sleep(24 * time.Hour)
+		if err := job.Run(ctx, panicIfCalled); err == nil || errors.Is(err, core.ErrDone) {
+			t.Errorf("Run returned %v, want an error other than ErrDone", err)
 		}
 	})
 }
 
-// One run takes as long as ten slots. Only the latest slot runs afterwards.
+// A job is started every minute, and its first run takes more than ten minutes. Of the calls that
+// arrive meanwhile, only the latest runs afterwards.
 func TestRunsDoNotPileUp(t *testing.T) {
-	for name, run := range map[string]func(ctx context.Context, p core.Provider, fn func(context.Context) error) error{
-		"period": func(ctx context.Context, p core.Provider, fn func(context.Context) error) error {
+	const (
+		lastMinute = 10
+		firstRun   = lastMinute*time.Minute + 50*time.Second
+	)
+	type work = func(context.Context) error
+	for name, test := range map[string]struct {
+		run     func(ctx context.Context, p core.Provider, fn work) error
+		wantErr error // of the calls in between
+	}{
+		"period": {wantErr: core.ErrOvertaken, run: func(ctx context.Context, p core.Provider, fn work) error {
 			return core.NewJob(p, "sync", core.Every(time.Minute, nil), nil).Run(ctx, fn)
-		},
-		"due times": func(ctx context.Context, p core.Provider, fn func(context.Context) error) error {
+		}},
+		"due times": {wantErr: core.ErrOvertaken, run: func(ctx context.Context, p core.Provider, fn work) error {
 			return core.NewJob(p, "sync", dueEvery(time.Minute), nil).Run(ctx, fn)
-		},
-		"Once": func(ctx context.Context, p core.Provider, fn func(context.Context) error) error {
+		}},
+		"Once": {wantErr: core.ErrDone, run: func(ctx context.Context, p core.Provider, fn work) error {
 			return core.Once(ctx, p.NewLock("sync"), time.Now(), fn)
-		},
+		}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			p := open(t, nil)
 			var ran []int
 			var all sync.WaitGroup
-			for i := range 11 {
+			for minute := range lastMinute + 1 {
 				all.Go(func() {
-					time.Sleep(time.Duration(i) * time.Minute)
-					err := run(t.Context(), p, func(context.Context) error {
-						if ran = append(ran, i); i == 0 {
-							time.Sleep(10*time.Minute + 50*time.Second)
+					time.Sleep(time.Duration(minute) * time.Minute)
+					err := test.run(t.Context(), p, func(context.Context) error {
+						ran = append(ran, minute)
+						if minute == 0 {
+							time.Sleep(firstRun)
 						}
 						return nil
 					})
-					if want := map[bool]error{true: core.ErrDone, false: core.ErrOvertaken}[name == "Once"]; err != nil && !errors.Is(err, want) {
-						t.Errorf("%s: slot %d: %v, want %v", name, i, err, want)
+					if err != nil && !errors.Is(err, test.wantErr) {
+						t.Errorf("%s: the call of minute %d returned %v, want %v", name, minute, err, test.wantErr)
 					}
 				})
 			}
 			all.Wait()
-			if !slices.Equal(ran, []int{0, 10}) {
-				t.Errorf("%s: the slots %v ran", name, ran)
+			if want := []int{0, lastMinute}; !slices.Equal(ran, want) {
+				t.Errorf("%s: the calls of the minutes %v ran, want %v", name, ran, want)
 			}
 		})
 	}
 }
 
-// The first host loses the lock after midnight, and returns after the standby has finished.
+// A daily job starts at 23:59, and loses its lock after midnight. A call that has waited since 23:59 still takes
+// over for 1 January. The first call returns later, and does not overwrite that success.
 func TestJobIsTakenOverAfterMidnight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := open(t, nil)
-		job := core.NewJob(p, "report", core.Daily(nil), nil)
+		job := core.NewJob(p, "report", core.Daily(time.UTC), nil)
 		sleepUntil(t, "2000-01-01T23:59:00Z")
 		var first sync.WaitGroup
 		first.Go(func() {
@@ -333,12 +451,16 @@ func TestJobIsTakenOverAfterMidnight(t *testing.T) {
 			}), core.ErrLost)
 		})
 		synctest.Wait()
-		expectError(t, core.NewJob(p, "report", core.Daily(nil), &core.JobOptions{Wait: -1}).Run(t.Context(), nil), core.ErrNotAcquired)
-		expectError(t, core.NewJob(p, "report", core.Daily(nil), &core.JobOptions{Wait: time.Second}).Run(t.Context(), nil), core.ErrNotAcquired)
-		expectError(t, job.Run(t.Context(), succeed), nil)
+
+		// Calls that may not wait so long give up. One without a limit takes over.
+		for _, wait := range []time.Duration{tryLockOnce, time.Second} {
+			impatient := core.NewJob(p, "report", core.Daily(time.UTC), &core.JobOptions{Wait: wait})
+			expectError(t, impatient.Run(t.Context(), panicIfCalled), core.ErrNotAcquired)
+		}
+		expectNilError(t, job.Run(t.Context(), succeed))
 		first.Wait()
 		if s := expectState(t, job, core.JobSucceeded); s.LastRun.Attempt != 2 || s.Done.Day() != 1 {
-			t.Errorf("%+v, %+v", s, s.LastRun)
+			t.Errorf("the status is %+v, %+v; want 1 January done by attempt 2", s, s.LastRun)
 		}
 	})
 }
@@ -348,28 +470,30 @@ type relativeSchedule struct{}
 
 func (relativeSchedule) Next(t time.Time) time.Time { return t.Add(time.Hour) }
 
+// A job with a wrong name, schedule or option fails with ErrInvalid, and does not call its function.
 func TestJobRefuses(t *testing.T) {
 	p := open(t, nil)
-	expectError(t, core.Do(t.Context(), p.NewLock("election"), func(ctx context.Context) error {
-		return core.WriteValue(ctx, core.HandleFromContext(ctx), "2 host")
-	}), nil)
-	for _, job := range []*core.Job{
-		core.NewJob(p, "", core.Daily(nil), nil),
-		core.NewJob(p, "election", core.Daily(nil), nil),
-		core.NewJob(p, "a", nil, nil),
-		core.NewJob(p, "a", core.InZone(nil, nil), nil),
-		core.NewJob(p, "a", relativeSchedule{}, nil),
-		core.NewJob(p, "a", core.Every(7*time.Minute, nil), nil),
-		core.NewJob(p, "a", core.Every(0, nil), nil),
-		core.NewJob(p, "a", core.Daily(nil), &core.JobOptions{Attempts: -1}),
-		core.NewJob(p, "a", core.Daily(nil), &core.JobOptions{MaxTime: -1}),
-		core.NewJob(p, "a", core.Daily(nil), &core.JobOptions{RetryDelay: -1}),
-		core.NewJob(p, "a", core.Daily(nil), &core.JobOptions{Grace: -1}),
-		core.NewJob(p, "a", core.Daily(nil), &core.JobOptions{Standbys: -1}),
-		core.NewJob(p, "a", core.Daily(nil), &core.JobOptions{Terms: core.Terms{Lease: time.Minute}}),
+	storeValue(t, p, "election", "2 host") // what an Election stores in its lock
+	daily := core.Daily(time.UTC)
+	for name, job := range map[string]*core.Job{
+		"no name":                            core.NewJob(p, "", daily, nil),
+		"the lock of an election":            core.NewJob(p, "election", daily, nil),
+		"no schedule":                        core.NewJob(p, "a", nil, nil),
+		"no schedule in a zone":              core.NewJob(p, "a", core.InZone(nil, nil), nil),
+		"due times that are not fixed":       core.NewJob(p, "a", relativeSchedule{}, nil),
+		"a period that divides no hour":      core.NewJob(p, "a", core.Every(7*time.Minute, nil), nil),
+		"an empty period":                    core.NewJob(p, "a", core.Every(0, nil), nil),
+		"negative Attempts":                  core.NewJob(p, "a", daily, &core.JobOptions{Attempts: -1}),
+		"negative MaxTime":                   core.NewJob(p, "a", daily, &core.JobOptions{MaxTime: -1}),
+		"negative RetryDelay":                core.NewJob(p, "a", daily, &core.JobOptions{RetryDelay: -1}),
+		"negative Grace":                     core.NewJob(p, "a", daily, &core.JobOptions{Grace: -1}),
+		"negative Standbys":                  core.NewJob(p, "a", daily, &core.JobOptions{Standbys: -1}),
+		"a lease, but the provider has none": core.NewJob(p, "a", daily, &core.JobOptions{Terms: core.Terms{Lease: time.Minute}}),
 	} {
-		expectError(t, job.Run(t.Context(), nil), core.ErrInvalid)
-		expectError(t, job.Force(t.Context(), nil), core.ErrInvalid)
+		t.Run(name, func(t *testing.T) {
+			expectError(t, job.Run(t.Context(), panicIfCalled), core.ErrInvalid)
+			expectError(t, job.Force(t.Context(), panicIfCalled), core.ErrInvalid)
+		})
 	}
 	expectError(t, core.NewJob(p, "election", nil, nil).Reset(t.Context()), core.ErrInvalid)
 }
@@ -380,21 +504,26 @@ func FuzzRunRecord(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		ctx, p := t.Context(), open(t, nil)
+		ctx := t.Context()
+		p := open(t, nil)
 		_ = core.Do(ctx, p.NewLock(recordOfA), func(ctx context.Context) error {
 			return core.WriteValue(ctx, core.HandleFromContext(ctx), text)
 		})
-		job := core.NewJob(p, "a", core.Daily(nil), nil)
-		if s, err := job.Status(ctx); err != nil || s.LastRun != nil && strings.Contains(s.LastRun.Error, "\x1b") {
-			t.Errorf("%+v, %v", s, err)
+		job := core.NewJob(p, "a", core.Daily(time.UTC), nil)
+		s, err := job.Status(ctx)
+		hasEscape := s.LastRun != nil && strings.Contains(s.LastRun.Error, "\x1b")
+		if err != nil || hasEscape {
+			t.Errorf("the status is %+v, %v; want one without a terminal's escape character", s, err)
 		}
-		expectError(t, job.Force(ctx, succeed), nil)
+		expectNilError(t, job.Force(ctx, succeed))
 		if runs, err := job.History(ctx); err != nil || len(runs) == 0 || runs[0].Outcome != core.JobSucceeded {
-			t.Errorf("the history is %+v, %v", runs, err)
+			t.Errorf("the history is %+v, %v; want the success first", runs, err)
 		}
 	})
 }
 
+// The host of the only attempt dies, and so cannot report that the run is given up. The next start reports it.
+// No further start does so again, in that hour or the next.
 func TestDeathOfTheLastAttemptIsObservedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		givenUp := make(chan core.Event, 10)
@@ -405,17 +534,18 @@ func TestDeathOfTheLastAttemptIsObservedOnce(t *testing.T) {
 		})})
 		job := core.NewJob(p, "payouts", dueEvery(time.Hour), &core.JobOptions{Attempts: 1})
 		slot := time.Now()
-		crash(t, job)
+		crashDuringRun(t, job)
 		for range 2 {
 			expectError(t, job.Run(t.Context(), succeed), core.ErrNoAttemptsLeft)
 		}
 		if len(givenUp) != 1 {
-			t.Fatalf("%d events", len(givenUp))
+			t.Fatalf("%d events, want 1", len(givenUp))
 		}
+
 		time.Sleep(time.Hour)
-		expectError(t, job.Run(t.Context(), succeed), nil)
+		expectNilError(t, job.Run(t.Context(), succeed))
 		if e := <-givenUp; !e.Slot.Equal(slot) || e.Attempt != 1 || len(givenUp) > 0 {
-			t.Errorf("the event is %+v, and %d follow", e, len(givenUp))
+			t.Errorf("the event is %+v, and %d follow; want only one, for attempt 1 at %v", e, len(givenUp), slot)
 		}
 	})
 }

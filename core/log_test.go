@@ -13,26 +13,31 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
+// LogObserver logs routine events quietly, signs of trouble as warnings, and failed work or a lost lock as errors.
 func TestLogObserverLevels(t *testing.T) {
+	slotText := midnight.Format("2006-01-02T15:04:05.000Z07:00") // as slog writes a time
 	for _, c := range []struct {
 		event core.Event
-		want  string
+		want  string // the level, and any text that must follow it
 	}{
-		{core.Event{Type: core.EventAcquired}, "DEBUG"},
-		{core.Event{Type: core.EventReleased}, "DEBUG"},
-		{core.Event{Type: core.EventWaiting, Err: core.ErrNotAcquired}, "DEBUG"},
-		{core.Event{Type: core.EventWaiting, Err: core.ErrUnavailable}, "WARN"},
-		{core.Event{Type: core.EventReleased, Err: context.Canceled}, "WARN"},
-		{core.Event{Type: core.EventRecovered}, "WARN"},
-		{core.Event{Type: core.EventJobStarted}, "INFO"},
-		{core.Event{Type: core.EventJobSkipped, Err: core.ErrDone}, "DEBUG"},
-		{core.Event{Type: core.EventJobSkipped, Err: errors.Join(core.ErrDone, core.ErrNotDue)}, "WARN"},
-		{core.Event{Type: core.EventJobSkipped, Err: errors.Join(core.ErrDone, core.ErrOtherCommand)}, "WARN"},
-		{core.Event{Type: core.EventJobSkipped, Err: errors.Join(core.ErrDone, core.ErrOvertaken)}, "WARN"},
-		{core.Event{Type: core.EventJobGivenUp}, "ERROR"},
-		{core.Event{Type: core.EventJobSkipped, Err: core.ErrNoAttemptsLeft}, "WARN"},
-		{core.Event{Type: core.EventJobFailed, Slot: midnight, Attempt: 2}, `ERROR msg="distlock: job_failed" backend="" slot=` + midnight.Format("2006-01-02T15:04:05.000Z07:00") + " attempt=2"},
-		{core.Event{Type: core.EventLost, Err: core.ErrUnavailable}, "ERROR"},
+		{event: core.Event{Type: core.EventAcquired}, want: "DEBUG"},
+		{event: core.Event{Type: core.EventReleased}, want: "DEBUG"},
+		{event: core.Event{Type: core.EventWaiting, Err: core.ErrNotAcquired}, want: "DEBUG"},
+		{event: core.Event{Type: core.EventWaiting, Err: core.ErrUnavailable}, want: "WARN"},
+		{event: core.Event{Type: core.EventReleased, Err: context.Canceled}, want: "WARN"},
+		{event: core.Event{Type: core.EventRecovered}, want: "WARN"},
+		{event: core.Event{Type: core.EventJobStarted}, want: "INFO"},
+		{event: core.Event{Type: core.EventJobSkipped, Err: core.ErrDone}, want: "DEBUG"},
+		{event: core.Event{Type: core.EventJobSkipped, Err: errors.Join(core.ErrDone, core.ErrNotDue)}, want: "WARN"},
+		{event: core.Event{Type: core.EventJobSkipped, Err: errors.Join(core.ErrDone, core.ErrOtherCommand)}, want: "WARN"},
+		{event: core.Event{Type: core.EventJobSkipped, Err: errors.Join(core.ErrDone, core.ErrOvertaken)}, want: "WARN"},
+		{event: core.Event{Type: core.EventJobGivenUp}, want: "ERROR"},
+		{event: core.Event{Type: core.EventJobSkipped, Err: core.ErrNoAttemptsLeft}, want: "WARN"},
+		{
+			event: core.Event{Type: core.EventJobFailed, Slot: midnight, Attempt: 2},
+			want:  `ERROR msg="distlock: job_failed" backend="" slot=` + slotText + " attempt=2",
+		},
+		{event: core.Event{Type: core.EventLost, Err: core.ErrUnavailable}, want: "ERROR"},
 	} {
 		var out strings.Builder
 		logger := slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelDebug}))
@@ -43,19 +48,23 @@ func TestLogObserverLevels(t *testing.T) {
 	}
 }
 
+// MultiObserver calls its observers in order. Neither a nil observer nor one that panics keeps the event from the others.
 func TestMultiObserverSurvivesNilAndPanic(t *testing.T) {
 	var calls []string
 	core.MultiObserver(
 		nil,
-		core.ObserverFunc(func(context.Context, core.Event) { calls = append(calls, "first"); panic("bug") }),
+		core.ObserverFunc(func(context.Context, core.Event) {
+			calls = append(calls, "first")
+			panic("bug")
+		}),
 		core.ObserverFunc(func(context.Context, core.Event) { calls = append(calls, "second") }),
 	).Observe(t.Context(), core.Event{})
-	if got := strings.Join(calls, " "); got != "first second" {
-		t.Errorf("the calls were %q", got)
+	if got, want := strings.Join(calls, " "), "first second"; got != want {
+		t.Errorf("the calls were %q, want %q", got, want)
 	}
 }
 
-// A job begins with a read of its value, which waits through an outage.
+// A job that starts during an outage waits in its first read, before it asks for the lock. The observer hears of that wait, once.
 func TestJobReportsItsWaitForTheBackend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out strings.Builder
@@ -63,9 +72,9 @@ func TestJobReportsItsWaitForTheBackend(t *testing.T) {
 			Observer: core.LogObserver(slog.New(slog.NewTextHandler(&out, nil))),
 			Fault:    func(context.Context, memory.Message) error { return errors.New("connection refused") },
 		})
-		err := core.NewJob(p, "report", core.Daily(nil), &core.JobOptions{Wait: time.Minute}).Run(t.Context(), nil)
+		err := core.NewJob(p, "report", core.Daily(time.UTC), &core.JobOptions{Wait: time.Minute}).Run(t.Context(), panicIfCalled)
 		if !errors.Is(err, core.ErrUnavailable) || strings.Count(out.String(), "distlock: waiting") != 1 {
-			t.Errorf("Run returned %v, and the log is:\n%s", err, &out)
+			t.Errorf("Run returned %v; want ErrUnavailable, and one waiting line in the log:\n%s", err, &out)
 		}
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"runtime"
 	"slices"
 	"sync"
 	"testing"
@@ -15,7 +16,8 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
-// A login is a provider whose server can deny its requests.
+// A login is a provider whose server can deny its requests. That is a mistake in the sense of core.IsMistake:
+// an error that lasts until somebody corrects a login, a permission or a setting.
 type login struct {
 	*memory.Provider
 	other *memory.Provider // on the same server, and never denied
@@ -32,6 +34,7 @@ func newLogin(t *testing.T) *login {
 	return l
 }
 
+// deny waits until all goroutines are blocked. From then on the server denies exactly the requests of those kinds.
 func (l *login) deny(ops ...memory.Op) {
 	synctest.Wait()
 	l.mu.Lock()
@@ -39,6 +42,9 @@ func (l *login) deny(ops ...memory.Op) {
 	l.denied = ops
 }
 
+func (l *login) allowAll() { l.deny() }
+
+// denyAll denies acquires, reads and writes. Holds can still be renewed and released.
 func (l *login) denyAll() {
 	l.deny(memory.OpClaim, memory.OpWait, memory.OpReadWord, memory.OpWriteWord)
 }
@@ -69,23 +75,26 @@ func (l *login) holdElsewhere(t *testing.T) core.Handle {
 	return h
 }
 
-// assertWaitsOut lets the mistake last an hour. The call must go on, say so, and succeed afterwards.
-func (l *login) assertWaitsOut(t *testing.T, result chan error) {
+// expectSuccessAfterRepair keeps denying for an hour, and then allows all requests. The call whose result it gets must
+// last that long, and then succeed soon. The observer must hear once of the problem, and once of the recovery.
+func (l *login) expectSuccessAfterRepair(t *testing.T, result chan error) {
 	t.Helper()
+	const soon = 2 * time.Second // The call has to finish its pause between two tries.
 	time.Sleep(time.Hour)
 	if len(result) > 0 {
 		t.Fatalf("the mistake has ended the call: %v", <-result)
 	}
-	l.deny()
-	passed := time.Now()
-	if err := <-result; err != nil || time.Since(passed) > 2*time.Second {
-		t.Errorf("%v after the mistake the call returned %v", time.Since(passed), err)
+	l.allowAll()
+	repaired := time.Now()
+	if err := <-result; err != nil || time.Since(repaired) > soon {
+		t.Errorf("%v after the repair the call returned %v, want nil within %v", time.Since(repaired), err, soon)
 	}
-	if !slices.Equal(l.events, []core.EventType{core.EventDegraded, core.EventRecovered}) {
-		t.Errorf("the events are %v", l.events)
+	if want := []core.EventType{core.EventDegraded, core.EventRecovered}; !slices.Equal(l.events, want) {
+		t.Errorf("the events are %v, want %v", l.events, want)
 	}
 }
 
+// inBackground starts call, and returns a channel for its result once all goroutines are blocked.
 func inBackground(call func() error) chan error {
 	result := make(chan error, 1)
 	go func() { result <- call() }()
@@ -96,6 +105,7 @@ func inBackground(call func() error) chan error {
 // A candidate runs fn under the lock "a", after it has stored a value.
 type candidate func(ctx context.Context, p core.LockProvider, fn func(context.Context) error) error
 
+// forEachCandidate runs test in virtual time for an Election, for Once and for a Job, each with a new login.
 func forEachCandidate(t *testing.T, test func(*testing.T, *login, candidate)) {
 	for name, run := range map[string]candidate{
 		"Election": func(ctx context.Context, p core.LockProvider, fn func(context.Context) error) error {
@@ -114,44 +124,57 @@ func forEachCandidate(t *testing.T, test func(*testing.T, *login, candidate)) {
 
 func noWork(context.Context) error { return nil }
 
+// A missing permission is a mistake (IsMistake). A new call of an Election, Once or a Job that meets one fails at once,
+// because its configuration is probably wrong.
 func TestMistakeEndsTheFirstContact(t *testing.T) {
 	forEachCandidate(t, func(t *testing.T, l *login, run candidate) {
-		if !isFree(t, l.NewLock("a")) { // What the provider has done before does not count for a new call.
+		if !isFree(t, l.NewLock("a")) { // This earlier success of the provider must not count for a new call.
 			t.Fatal("the lock is held")
 		}
-		for _, ops := range [][]memory.Op{{memory.OpReadWord}, {memory.OpClaim, memory.OpWait}, {memory.OpWriteWord}} {
-			l.deny(ops...)
+		for _, denied := range [][]memory.Op{
+			{memory.OpReadWord},             // reads of values
+			{memory.OpClaim, memory.OpWait}, // acquires
+			{memory.OpWriteWord},            // writes of values
+		} {
+			l.deny(denied...)
 			start := time.Now()
-			if err := run(t.Context(), l, nil); !core.IsMistake(err) || time.Since(start) > 0 {
-				t.Errorf("without %v the call returned %v after %v", ops, err, time.Since(start))
+			if err := run(t.Context(), l, panicIfCalled); !core.IsMistake(err) || time.Since(start) > 0 {
+				t.Errorf("without %v the call returned %v after %v, want a mistake at once", denied, err, time.Since(start))
 			}
 		}
 	})
 }
 
+// An Election, Once or a Job is waiting for the lock when its login loses all permissions. The login has
+// worked before, so the call keeps trying, and succeeds once the permissions are back.
 func TestStandbyWaitsOutAMistake(t *testing.T) {
 	forEachCandidate(t, func(t *testing.T, l *login, run candidate) {
 		h := l.holdElsewhere(t)
 		result := inBackground(func() error { return run(t.Context(), l, noWork) })
 		l.denyAll()
 		h.Release(t.Context())
-		l.assertWaitsOut(t, result)
+		l.expectSuccessAfterRepair(t, result)
 	})
 }
 
+// An Election, Once or a Job waits for the lock with a login that may lock, but never could write. When it gets the
+// lock, it retries only a few times, and returns the missing permission without calling its function.
 func TestStandbyThatNeverCouldWriteGivesUp(t *testing.T) {
 	forEachCandidate(t, func(t *testing.T, l *login, run candidate) {
 		l.deny(memory.OpWriteWord)
 		h := l.holdElsewhere(t)
-		result := inBackground(func() error { return run(t.Context(), l, nil) })
+		result := inBackground(func() error { return run(t.Context(), l, panicIfCalled) })
 		h.Release(t.Context())
+		const limit = 5 * time.Second // for three retries, up to a second apart, with slack
 		start := time.Now()
-		if err := <-result; !core.IsMistake(err) || time.Since(start) > 5*time.Second {
-			t.Errorf("the call returned %v after %v", err, time.Since(start))
+		if err := <-result; !core.IsMistake(err) || time.Since(start) > limit {
+			t.Errorf("the call returned %v after %v, want a mistake within %v", err, time.Since(start), limit)
 		}
 	})
 }
 
+// A leader loses its lock, and may no longer acquire it, or no longer write its name. It has led
+// before, so it keeps campaigning, and leads again once the permission is back.
 func TestFormerLeaderWaitsOutAMistake(t *testing.T) {
 	for _, op := range []memory.Op{memory.OpWait, memory.OpWriteWord} {
 		synctest.Test(t, func(t *testing.T) {
@@ -159,7 +182,8 @@ func TestFormerLeaderWaitsOutAMistake(t *testing.T) {
 			terms := 0
 			result := inBackground(func() error {
 				return core.NewElection(l.NewLock("a"), "host:80").Run(t.Context(), func(ctx context.Context) error {
-					if terms++; terms == 1 {
+					terms++
+					if terms == 1 { // The second term ends the election at once.
 						<-ctx.Done()
 					}
 					return nil
@@ -167,56 +191,71 @@ func TestFormerLeaderWaitsOutAMistake(t *testing.T) {
 			})
 			l.deny(memory.OpClaim, op)
 			lose(t, l.other, "a")
-			l.assertWaitsOut(t, result)
+			l.expectSuccessAfterRepair(t, result)
 		})
 	}
 }
 
+// The login loses all permissions while the function of an Election, Once or a Job runs, and gets them back
+// after half a minute. The call still succeeds, because the write of a result is retried for a minute.
 func TestResultIsStoredAfterAMistake(t *testing.T) {
 	forEachCandidate(t, func(t *testing.T, l *login, run candidate) {
 		result := inBackground(func() error {
-			return run(t.Context(), l, func(context.Context) error { time.Sleep(time.Second); return nil })
+			return run(t.Context(), l, func(context.Context) error {
+				time.Sleep(time.Second)
+				return nil
+			})
 		})
 		l.denyAll()
 		time.Sleep(30 * time.Second)
-		l.deny()
+		l.allowAll()
 		if err := <-result; err != nil {
 			t.Error(err)
 		}
 	})
 }
 
+// A call that has reached its backend before keeps trying when it is denied. The work under its lock does not
+// inherit that through the context: a denied acquire of another lock fails, instead of waiting until its deadline.
 func TestWorkUnderTheLockMakesAFirstContact(t *testing.T) {
 	forEachCandidate(t, func(t *testing.T, l *login, run candidate) {
-		err := run(driver.AsReturningStandby(t.Context()), l, func(ctx context.Context) error {
+		reachedBefore := driver.AsReturningStandby(t.Context())
+		err := run(reachedBefore, l, func(ctx context.Context) error {
 			l.denyAll()
-			defer l.deny()
+			defer l.allowAll()
 			limited, cancel := context.WithTimeout(ctx, time.Minute)
 			defer cancel()
-			return core.Do(limited, l.NewLock("b"), nil)
+			return core.Do(limited, l.NewLock("b"), panicIfCalled)
 		})
 		if !core.IsMistake(err) || errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("the inner call returned %v", err)
+			t.Errorf("the inner call returned %v, want a mistake before the deadline", err)
 		}
 	})
 }
 
+// AcquireAll waits for lock a, and is then denied lock b. If b is on another backend, whose login has
+// never worked, the call fails. If b is on the same backend, it keeps trying until the permission is back.
 func TestAcquireAllWaitsOutAMistakeOfABackendThatItHasReached(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLogin(t)
-		stranger := newLogin(t)
-		wait := func(second *login) chan error {
+		var acquired core.Handle
+		// acquireBoth returns when a has become free, and the backend of b denies all requests.
+		acquireBoth := func(backendOfB *login) chan error {
 			h := l.holdElsewhere(t)
-			defer h.Release(t.Context())
-			defer second.denyAll()
-			return inBackground(func() error {
-				_, err := core.AcquireAll(t.Context(), l.NewLock("a"), second.NewLock("b"))
+			result := inBackground(func() (err error) {
+				acquired, err = core.AcquireAll(t.Context(), l.NewLock("a"), backendOfB.NewLock("b"))
 				return err
 			})
+			backendOfB.denyAll()
+			h.Release(t.Context())
+			return result
 		}
-		if err := <-wait(stranger); !core.IsMistake(err) {
-			t.Errorf("the first contact with another backend returned %v", err)
+
+		if err := <-acquireBoth(newLogin(t)); !core.IsMistake(err) {
+			t.Errorf("with another backend the call returned %v, want a mistake", err)
 		}
-		l.assertWaitsOut(t, wait(l))
+
+		l.expectSuccessAfterRepair(t, acquireBoth(l))
+		runtime.KeepAlive(acquired)
 	})
 }

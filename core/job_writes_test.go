@@ -1,0 +1,197 @@
+package core_test
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/memory"
+)
+
+// The backend goes down just as the function succeeds. Job and Once keep trying to store the success until the backend
+// is back, because the work would otherwise be repeated. A caller that cancels gets ErrUnavailable before that.
+func TestFinalWriteOutlastsAnOutage(t *testing.T) {
+	const (
+		lease  = time.Hour
+		outage = lease / 2 // The lock is not lost.
+	)
+	for name, run := range map[string]func(ctx context.Context, p core.Provider, fn func(context.Context) error) error{
+		"Job": func(ctx context.Context, p core.Provider, fn func(context.Context) error) error {
+			return core.NewJob(p, "report", core.Daily(time.UTC), nil).Run(ctx, fn)
+		},
+		"Once": func(ctx context.Context, p core.Provider, fn func(context.Context) error) error {
+			return core.Once(ctx, p.NewLock("report"), midnight, fn)
+		},
+	} {
+		for _, cancelled := range []bool{false, true} {
+			inFleet(t, func(t *testing.T, f *fleet) {
+				var down atomic.Bool
+				f.lease = lease
+				f.fault = func(context.Context, memory.Message) error {
+					if down.Load() {
+						return errors.New("connection refused")
+					}
+					return nil
+				}
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				err := run(ctx, f.host("a"), func(context.Context) error {
+					down.Store(true)
+					time.AfterFunc(outage, func() { down.Store(false) })
+					if cancelled {
+						time.AfterFunc(time.Minute, cancel)
+					}
+					return nil
+				})
+
+				if cancelled {
+					if !errors.Is(err, core.ErrUnavailable) || !down.Load() {
+						t.Errorf("%s returned %v at %v, want ErrUnavailable during the outage", name, err, time.Now())
+					}
+					return
+				}
+				if err != nil || down.Load() {
+					t.Errorf("%s returned %v at %v, want nil after the outage", name, err, time.Now())
+				}
+				if name == "Job" { // Once has no history.
+					expectHistoryNewestFirst(t, f.dailyJobOn("b", core.JobOptions{}), "a succeeded")
+				}
+			})
+		}
+	}
+}
+
+// A fullDisk refuses writes until that time. A memory.Fault cannot, because its errors are outages.
+type fullDisk struct {
+	core.LockProvider
+	until time.Time
+}
+
+type fullLock struct {
+	core.Lock
+	disk *fullDisk
+}
+
+type fullHandle struct {
+	core.Handle
+	disk *fullDisk
+}
+
+func (d *fullDisk) NewLock(name string) core.Lock { return fullLock{d.LockProvider.NewLock(name), d} }
+
+func (l fullLock) Unwrap() core.Lock { return l.Lock }
+
+func (l fullLock) Acquire(ctx context.Context) (core.Handle, error) { return l.TryAcquire(ctx) }
+
+func (l fullLock) TryAcquire(ctx context.Context) (core.Handle, error) {
+	h, err := l.Lock.TryAcquire(ctx)
+	return fullHandle{h, l.disk}, err
+}
+
+func (h fullHandle) WriteWord(ctx context.Context, text string) error {
+	if time.Now().Before(h.disk.until) {
+		return &core.BackendError{Class: core.Refused, Err: errors.New("out of space")}
+	}
+	return core.WriteValue(ctx, h.Handle, text)
+}
+
+// The backend's disk is full when the function ends. Run keeps trying to store the result for a minute, and
+// then gives up, because an operator is needed.
+func TestFinalWriteOutlastsARefusal(t *testing.T) {
+	const retryTime = time.Minute // see Once
+	for _, test := range []struct {
+		result  error  // of the function
+		wantRun string // in the history, if the result can be stored
+	}{
+		{result: nil, wantRun: "a succeeded"},
+		{result: errWork, wantRun: "a failed"},
+	} {
+		runUntilDiskIsFull := func(t *testing.T, f *fleet, fullFor time.Duration) (*core.Job, error) {
+			disk := &fullDisk{LockProvider: f.host("a")}
+			job := core.NewJob(disk, "report", core.Daily(time.UTC), nil)
+			return job, job.Run(t.Context(), func(context.Context) error {
+				disk.until = time.Now().Add(fullFor)
+				return test.result
+			})
+		}
+
+		// The disk has space again in time.
+		inFleet(t, func(t *testing.T, f *fleet) {
+			job, err := runUntilDiskIsFull(t, f, retryTime-10*time.Second)
+			expectError(t, err, test.result)
+			expectHistoryNewestFirst(t, job, test.wantRun)
+		})
+
+		// The disk stays full. The function's own error comes first.
+		inFleet(t, func(t *testing.T, f *fleet) {
+			const most = 2 * retryTime // for two writes: that the day is done, and the record of the run
+			start := time.Now()
+			_, err := runUntilDiskIsFull(t, f, time.Hour)
+			expectError(t, err, cmp.Or(test.result, core.ErrUnavailable))
+			if took := time.Since(start); took > most {
+				t.Errorf("Run has returned after %v, want at most %v", took, most)
+			}
+		})
+	}
+}
+
+// writesRunRecord reports whether m is the request or the reply of a write of a job's run record.
+func writesRunRecord(m memory.Message) bool {
+	return m.Op == memory.OpWriteWord && strings.HasPrefix(m.Name, "\x00distlock\x00run:")
+}
+
+// For a minute the server stores the record of a start, but its replies are lost, so the host repeats the write.
+// The history still has one attempt, with the right details.
+func TestStartWhoseReplyIsLostIsRecordedOnce(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		const missedDays = 2
+		expectNilError(t, f.dailyJobOn("a", core.JobOptions{}).Run(t.Context(), succeed))
+		time.Sleep((missedDays + 1) * 24 * time.Hour)
+
+		repaired := time.Now().Add(time.Minute)
+		f.fault = func(_ context.Context, m memory.Message) error {
+			if writesRunRecord(m) && m.Reply && time.Now().Before(repaired) {
+				return errors.New("down")
+			}
+			return nil
+		}
+		job := f.dailyJobOn("b", core.JobOptions{})
+		var token uint64
+		err := job.Run(t.Context(), func(ctx context.Context) error {
+			token = core.HandleFromContext(ctx).Token()
+			return nil
+		})
+		expectNilError(t, err)
+
+		run := expectHistoryNewestFirst(t, job, "b succeeded", "a succeeded")[0]
+		if run.Attempt != 1 || run.Missed != missedDays || run.Token != token || !run.Deadline.IsZero() {
+			t.Errorf("the run is %+v, want attempt 1, %d missed, the token %d and no deadline", run, missedDays, token)
+		}
+	})
+}
+
+// The login loses its permission to write the run record while the function runs. Run still succeeds, and
+// the observer gets the cause in the event not_recorded.
+func TestEndThatCannotBeRecordedIsReported(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		var ran atomic.Bool
+		f.fault = func(_ context.Context, m memory.Message) error {
+			if writesRunRecord(m) && ran.Load() {
+				return fs.ErrPermission
+			}
+			return nil
+		}
+		expectNilError(t, f.dailyJobOn("a", core.JobOptions{}).Run(t.Context(), func(context.Context) error {
+			ran.Store(true)
+			return nil
+		}))
+		notRecorded := f.expectNewEvents("started not_recorded succeeded")[1]
+		expectError(t, notRecorded.Err, fs.ErrPermission)
+	})
+}
