@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/distlock/distlock-go/distlock"
@@ -41,4 +42,10 @@ func SaveDocument(ctx context.Context, pool *pgxpool.Pool, h distlock.Handle, id
 func PruneFences(ctx context.Context, pool *pgxpool.Pool) error {
 	_, err := postgres.PruneFences(ctx, pool, 7*24*time.Hour) // or sqldb.PruneFences
 	return err
+}
+
+// FenceInJob begins a transaction of a job's function.
+func FenceInJob(ctx context.Context, tx pgx.Tx, job *distlock.Job) error {
+	// ctx is the context that the job has passed to your function.
+	return postgres.Fence(ctx, tx, distlock.HandleOf(ctx, job.Lock()), "reports")
 }

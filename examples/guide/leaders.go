@@ -2,6 +2,7 @@ package guide
 
 import (
 	"context"
+	"errors"
 	"log"
 	"time"
 
@@ -53,4 +54,18 @@ func OnlyInstance(ctx context.Context, locks distlock.Provider, serve Work) erro
 func LeaderAddress(ctx context.Context, election *distlock.Election) (string, error) {
 	leader, err := election.Leader(ctx)
 	return leader.Text, err // The text is empty while no leader is known.
+}
+
+// RunOrExit runs a manager under a lock, and ends the process at once if the lock is lost.
+func RunOrExit(ctx context.Context, lock distlock.Lock, mgr interface{ Start(context.Context) error }) error {
+	return distlock.Do(ctx, lock, func(ctx context.Context) error {
+		h := distlock.HandleOf(ctx, lock)
+		go func() {
+			<-h.Done() // The lock is lost or released.
+			if errors.Is(h.Err(), distlock.ErrLost) {
+				log.Fatal(h.Err())
+			}
+		}()
+		return mgr.Start(ctx)
+	})
 }

@@ -149,3 +149,25 @@ func OpenWithOwner(ctx context.Context) (distlock.Provider, error) {
 	owner.Program = "billing-worker"
 	return distlock.OpenWith(ctx, "redis://cache/", &distlock.Options{Owner: owner})
 }
+
+// SyncOrReport tells a lost lock from a busy one.
+func SyncOrReport(ctx context.Context, lock distlock.Lock, work Work) {
+	err := distlock.Do(ctx, distlock.Within(lock, time.Minute), work)
+	switch {
+	case errors.Is(err, distlock.ErrLost):
+		log.Print("another process may have worked at the same time: ", err)
+	case errors.Is(err, distlock.ErrNotAcquired):
+		log.Print("the lock was busy for a minute")
+	case err != nil:
+		log.Print(err)
+	}
+}
+
+// LogToken gets the handle inside Do.
+func LogToken(ctx context.Context, lock distlock.Lock) error {
+	return distlock.Do(ctx, lock, func(ctx context.Context) error {
+		h := distlock.HandleOf(ctx, lock)
+		log.Print("holding the lock with the fencing token ", h.Token())
+		return nil
+	})
+}

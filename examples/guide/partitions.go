@@ -5,7 +5,11 @@ import (
 	"log"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/postgres"
 )
 
 // ReloadTenants gives a group its new list.
@@ -42,4 +46,15 @@ func LogShardHost(ctx context.Context, group *distlock.PartitionGroup) error {
 		log.Print("shard 7 runs on ", holder.Owner.Host)
 	}
 	return err
+}
+
+// WriteFenced writes for a partition, unless a later member has written for it.
+func WriteFenced(ctx context.Context, pool *pgxpool.Pool, shard string, saveOrders func(context.Context, pgx.Tx) error) error {
+	return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
+		// The last argument is a name of your choice for the data of this partition.
+		if err := postgres.Fence(ctx, tx, distlock.Leading(ctx), "orders/"+shard); err != nil {
+			return err
+		}
+		return saveOrders(ctx, tx)
+	})
 }

@@ -105,3 +105,16 @@ func PassHoldToHelper(ctx context.Context, customer distlock.Lock, h distlock.Ha
 	defer cancel()
 	return distlock.Do(held, distlock.Reentrant(customer), payBack)
 }
+
+// FinishAfterALoss does not stop its work when the lock is lost.
+func FinishAfterALoss(ctx context.Context, lock distlock.Lock, refresh Work) error {
+	return distlock.Do(ctx, lock, func(context.Context) error {
+		return refresh(ctx) // This is the outer context, which a lost lock does not cancel.
+	})
+}
+
+// AwaitImport returns once no import holds the write lock.
+func AwaitImport(ctx context.Context, locks distlock.Provider) error {
+	reader := distlock.Reader(locks.NewRWLock("import"))
+	return distlock.Do(ctx, reader, func(context.Context) error { return nil })
+}
