@@ -13,32 +13,75 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
+// defaultEngine returns an engine on f with the default settings. It is closed when the test ends.
+func (f *fakeBackend) defaultEngine(t *testing.T) *Engine { return f.engine(t, nil) }
+
+// lockOnNewEngine returns the lock "a" of a new engine with the default settings.
+func (f *fakeBackend) lockOnNewEngine(t *testing.T) core.Lock { return f.lock(f.defaultEngine(t), "a") }
+
+// deleteOnServer removes a lock from the fake server without telling its holder.
+func (f *fakeBackend) deleteOnServer(name string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	delete(f.owners, name)
+}
+
+// onEachEvent configures an observer that calls observe.
+func onEachEvent(observe func(core.Event)) func(*Config) {
+	return func(c *Config) {
+		c.Observer = core.ObserverFunc(func(_ context.Context, ev core.Event) { observe(ev) })
+	}
+}
+
+// succeedAfter returns a hook for a fakeBackend that delays each request by d, even if its context ends.
+func succeedAfter(d time.Duration) func(context.Context) error {
+	return func(context.Context) error {
+		time.Sleep(d)
+		return nil
+	}
+}
+
+// doneIsClosed reports whether the channel of h.Done is closed, without waiting.
+func doneIsClosed(h core.Handle) bool {
+	select {
+	case <-h.Done():
+		return true
+	default:
+		return false
+	}
+}
+
+// Release closes Done before it sends its request, so that work which watches Done is told to stop before anybody
+// else can get the lock.
 func TestDoneIsClosedBeforeTheBackendIsAsked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{}
 		var h core.Handle
 		f.onRelease = func(context.Context) error {
-			select {
-			case <-h.Done():
-			default:
-				t.Error("the release was sent while the handle said held")
+			if !doneIsClosed(h) {
+				t.Error("the backend got the release while Done was still open")
 			}
 			return nil
 		}
-		h = acquire(t, f.lock(f.engine(t, nil), "a"))
+		h = acquire(t, f.lock(f.defaultEngine(t), "a"))
 		if err := h.Release(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		if !errors.Is(h.Err(), core.ErrReleased) || errors.Is(h.Err(), core.ErrLost) {
-			t.Errorf("Err is %v", h.Err())
+			t.Errorf("Err is %v, want ErrReleased and not ErrLost", h.Err())
 		}
 	})
 }
 
+// A deferred Release often gets a context that has ended already. It must still release the lock.
 func TestReleaseWorksWithACancelledContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &fakeBackend{onRelease: func(ctx context.Context) error { time.Sleep(time.Second); return ctx.Err() }}
-		h := acquire(t, f.lock(f.engine(t, nil), "a"))
+		// Like a real client, the fake backend takes a while, and fails a request whose context has ended.
+		f := &fakeBackend{onRelease: func(ctx context.Context) error {
+			time.Sleep(time.Second)
+			return ctx.Err()
+		}}
+		h := acquire(t, f.lock(f.defaultEngine(t), "a"))
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if err := h.Release(ctx); err != nil {
@@ -50,68 +93,65 @@ func TestReleaseWorksWithACancelledContext(t *testing.T) {
 	})
 }
 
+// If the server does not reply, Release returns at the caller's deadline, and the release is sent again in the background.
 func TestInterruptedReleaseContinuesInTheBackground(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &fakeBackend{}
-		f.onRelease = func(ctx context.Context) error {
-			f.mu.Lock()
-			n := f.releases
-			f.mu.Unlock()
-			if n < 4 {
-				<-ctx.Done() // The server does not reply.
-				return ctx.Err()
-			}
-			return nil
-		}
-		h := acquire(t, f.lock(f.engine(t, nil), "a"))
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		const timeout = time.Second
+		f := &fakeBackend{onRelease: neverReply}
+		h := acquire(t, f.lock(f.defaultEngine(t), "a"))
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
 		defer cancel()
 		start := time.Now()
-		if err := h.Release(ctx); !errors.Is(err, context.DeadlineExceeded) || time.Since(start) != time.Second {
-			t.Errorf("Release returned %v after %v, want its context's error after 1s", err, time.Since(start))
+		if err := h.Release(ctx); !errors.Is(err, context.DeadlineExceeded) || time.Since(start) != timeout {
+			t.Errorf("Release returned %v after %v, want its context's error after %v", err, time.Since(start), timeout)
 		}
 		if !f.held("a") {
 			t.Fatal("the fake released the lock although it did not reply")
 		}
-		time.Sleep(9 * time.Second)
+
+		time.Sleep(leaseDuration - timeout) // After the lease, another request would be of no use.
 		synctest.Wait()
 		if f.releases < 2 {
-			t.Error("no further attempt was made in the background")
+			t.Errorf("the backend got %d releases, want the caller's and at least one more", f.releases)
 		}
 	})
 }
 
+// A release that gets no reply within the release timeout returns ErrUnavailable, and is repeated in the background.
+// Only the first request hangs here, as on a dead connection.
 func TestAnUnconfirmedReleaseIsUnavailableAndRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		const releaseTimeout = 5 * time.Second // the default of Config.ReleaseTimeout
 		f := &fakeBackend{}
 		var hung atomic.Bool
 		f.onRelease = func(ctx context.Context) error {
 			if hung.CompareAndSwap(false, true) {
-				<-ctx.Done()
-				return ctx.Err()
+				return neverReply(ctx)
 			}
 			return nil
 		}
-		h := acquire(t, f.lock(f.engine(t, nil), "a"))
+		h := acquire(t, f.lock(f.defaultEngine(t), "a"))
 		start := time.Now()
 		err := h.Release(t.Context())
-		if !errors.Is(err, core.ErrUnavailable) || time.Since(start) != 5*time.Second {
-			t.Errorf("Release returned %v after %v, want ErrUnavailable after the 5s of the default", err, time.Since(start))
+		if !errors.Is(err, core.ErrUnavailable) || time.Since(start) != releaseTimeout {
+			t.Errorf("Release returned %v after %v, want ErrUnavailable after %v", err, time.Since(start), releaseTimeout)
 		}
+
 		synctest.Wait()
 		if f.held("a") {
-			t.Error("the background did not release what the first attempt left")
+			t.Error("the lock was not released in the background")
 		}
 		if again := h.Release(t.Context()); !errors.Is(again, err) {
-			t.Errorf("a later Release says %v, want the result of the first", again)
+			t.Errorf("a later Release returned %v, want the result of the first", again)
 		}
 	})
 }
 
+// Many goroutines may release one handle at once. All succeed, and the backend gets one request.
 func TestConcurrentReleasesSendOneRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &fakeBackend{onRelease: func(context.Context) error { time.Sleep(time.Second); return nil }}
-		h := acquire(t, f.lock(f.engine(t, nil), "a"))
+		f := &fakeBackend{onRelease: succeedAfter(time.Second)} // The delay makes the calls overlap.
+		h := acquire(t, f.lock(f.defaultEngine(t), "a"))
 		var wg sync.WaitGroup
 		for range 100 {
 			wg.Go(func() {
@@ -121,120 +161,106 @@ func TestConcurrentReleasesSendOneRequest(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		if f.releases != 1 {
-			t.Errorf("the backend was asked %d times", f.releases)
-		}
+		wantSame(t, "releases at the backend", f.releases, 1)
 	})
 }
 
+// A backend can report that a lock is lost, as after a broken connection. The handle then ends with the first cause
+// that was reported, and the lock is released in case the server still has it.
 func TestLossReportedByTheBackend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{}
-		h := acquire(t, f.lock(f.engine(t, nil), "a"))
-		lost := f.owners["a"].lost
-		lost(errDown)
-		lost(errors.New("again"))
-		select {
-		case <-h.Done():
-		default:
-			t.Error("Done is open")
+		h := acquire(t, f.lock(f.defaultEngine(t), "a"))
+		reportLoss := f.owners["a"].lost // the callback that the engine has given to the backend
+		reportLoss(errDown)
+		reportLoss(errors.New("a second cause"))
+
+		if !doneIsClosed(h) {
+			t.Error("Done is open after the loss")
 		}
 		if err := h.Err(); !errors.Is(err, core.ErrLost) || !errors.Is(err, errDown) {
-			t.Errorf("Err is %v, want ErrLost with its cause", err)
+			t.Errorf("Err is %v, want ErrLost with its first cause", err)
 		}
 		if err := h.Release(t.Context()); !errors.Is(err, core.ErrLost) {
 			t.Errorf("Release: %v, want ErrLost", err)
 		}
 		synctest.Wait()
 		if f.held("a") {
-			t.Error("the claim that the server still had was not released")
+			t.Error("the lock that the server still had was not released")
 		}
 	})
 }
 
+// If the lock has vanished from the server unnoticed, as when an operator deletes it, Release returns ErrLost.
 func TestLossDetectedByTheRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{}
-		h := acquire(t, f.lock(f.engine(t, nil), "a"))
-		f.mu.Lock()
-		delete(f.owners, "a")
-		f.mu.Unlock()
-		for range 2 {
-			if err := h.Release(t.Context()); !errors.Is(err, core.ErrLost) {
-				t.Errorf("Release: %v, want ErrLost", err)
-			}
-		}
+		h := acquire(t, f.lock(f.defaultEngine(t), "a"))
+		f.deleteOnServer("a")
+		wantError(t, "Release", h.Release(t.Context()), core.ErrLost)
+		wantError(t, "a second Release", h.Release(t.Context()), core.ErrLost)
 	})
 }
 
+// If a program drops a handle without releasing it, the garbage collector releases the lock, and the observer is told.
 func TestADroppedHandleIsReleased(t *testing.T) {
 	f := &fakeBackend{}
-	seen := make(chan core.Event, 10)
-	e := f.engine(t, func(c *Config) {
-		c.Observer = core.ObserverFunc(func(_ context.Context, ev core.Event) { seen <- ev })
-	})
-	acquire(t, f.lock(e, "a"))
-	for {
-		runtime.GC()
-		select {
-		case ev := <-seen:
-			if ev.Type != core.EventAbandoned {
-				continue
-			}
-			if ev.Name != "a" || ev.Token == 0 {
-				t.Errorf("the event does not say what was abandoned: %+v", ev)
-			}
-			acquire(t, f.lock(e, "a")).Release(t.Context())
-			return
-		case <-time.After(time.Millisecond):
+	abandoned := make(chan core.Event, 1)
+	e := f.engine(t, onEachEvent(func(ev core.Event) {
+		if ev.Type == core.EventAbandoned {
+			abandoned <- ev
 		}
+	}))
+	acquire(t, f.lock(e, "a")) // The handle is dropped on purpose.
+	for len(abandoned) == 0 {
+		runtime.GC()
+		time.Sleep(time.Millisecond)
 	}
+
+	if ev := <-abandoned; ev.Name != "a" || ev.Token == 0 {
+		t.Errorf("the event is %+v, want the name of the lock and a token", ev)
+	}
+	acquire(t, f.lock(e, "a")).Release(t.Context()) // This would block if the lock were still held.
 }
 
+// Close fails a waiting Acquire at once, ends a held lock as lost, and returns only when the server has released that lock.
 func TestCloseWithHoldersAndWaiters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &fakeBackend{onRelease: func(context.Context) error { time.Sleep(time.Second); return nil }}
-		e := f.engine(t, nil)
-		h := acquire(t, f.lock(e, "a"))
-		waited := make(chan error)
-		go func() {
-			_, err := f.lock(e, "a").Acquire(t.Context())
-			waited <- err
-		}()
-		synctest.Wait()
+		f := &fakeBackend{onRelease: succeedAfter(time.Second)} // The delay shows who waits for the release.
+		e := f.defaultEngine(t)
+		holder := acquire(t, f.lock(e, "a"))
+		waiter := startAcquire(t.Context(), f.lock(e, "a"))
+
 		start := time.Now()
-		closed := make(chan struct{})
-		go func() { e.Close(); close(closed) }()
-		if err := <-waited; !errors.Is(err, core.ErrClosed) || time.Since(start) != 0 {
+		var closing sync.WaitGroup
+		closing.Go(func() { e.Close() })
+		if err := <-waiter; !errors.Is(err, core.ErrClosed) || time.Since(start) != 0 {
 			t.Errorf("the waiter got %v after %v, want ErrClosed at once", err, time.Since(start))
 		}
-		<-h.Done()
-		if err := h.Err(); !errors.Is(err, core.ErrLost) || !errors.Is(err, core.ErrClosed) {
-			t.Errorf("Err of the hold is %v, want ErrLost because of ErrClosed", err)
+		<-holder.Done()
+		if err := holder.Err(); !errors.Is(err, core.ErrLost) || !errors.Is(err, core.ErrClosed) {
+			t.Errorf("Err of the holder is %v, want ErrLost because of ErrClosed", err)
 		}
-		<-closed
+
+		closing.Wait()
 		if f.held("a") {
 			t.Error("Close returned before the lock was released")
 		}
 		if _, err := f.lock(e, "a").TryAcquire(t.Context()); !errors.Is(err, core.ErrClosed) {
-			t.Errorf("TryAcquire after Close: %v", err)
+			t.Errorf("TryAcquire after Close: %v, want ErrClosed", err)
 		}
-		e.Close()
+		e.Close() // A second Close must neither block nor panic.
 	})
 }
 
+// If a slow server grants a lock after Close has begun, the Acquire fails, and Close releases the lock before it returns.
 func TestClaimGrantedDuringCloseIsReleased(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &fakeBackend{onClaim: func(context.Context) error { time.Sleep(time.Second); return nil }}
-		e := f.engine(t, nil)
-		failed := make(chan error, 1)
-		go func() {
-			_, err := f.lock(e, "a").Acquire(t.Context())
-			failed <- err
-		}()
-		synctest.Wait()
+		f := &fakeBackend{onClaim: succeedAfter(time.Second)}
+		e := f.defaultEngine(t)
+		result := startAcquire(t.Context(), f.lock(e, "a"))
 		e.Close()
-		if err := <-failed; !errors.Is(err, core.ErrClosed) {
+		if err := <-result; !errors.Is(err, core.ErrClosed) {
 			t.Errorf("Acquire: %v, want ErrClosed", err)
 		}
 		if f.held("a") {
@@ -243,178 +269,205 @@ func TestClaimGrantedDuringCloseIsReleased(t *testing.T) {
 	})
 }
 
+// A lock is acquired, renewed and released as usual although the program's observer panics at every event.
 func TestAnObserverThatPanicsChangesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{}
-		e := f.engine(t, func(c *Config) {
-			c.Observer = core.ObserverFunc(func(context.Context, core.Event) { panic("observer") })
-		})
+		e := f.engine(t, onEachEvent(func(core.Event) { panic("observer") }))
 		h := acquire(t, f.lock(e, "a"))
-		time.Sleep(leaseDuration)
-		if err := h.Release(t.Context()); err != nil || f.held("a") {
-			t.Errorf("Release: %v, held: %v", err, f.held("a"))
-		}
+		time.Sleep(leaseDuration) // Only renewals keep the lock for so long.
+		wantSame(t, "the error of Release", h.Release(t.Context()), nil)
+		wantSame(t, "held at the server", f.held("a"), false)
 	})
 }
 
+// The observer gets an event for each step in the life of a lock, in order, with its token and duration.
 func TestEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		const (
+			waitTimeout  = time.Second
+			firstRenewal = leaseDuration / 3 // when the engine renews a lease
+			tokenStep    = 10                // the fake backend's tokens are 10, 20, and so on
+		)
 		f := &fakeBackend{}
 		var mu sync.Mutex
 		var got []core.Event
-		e := f.engine(t, func(c *Config) {
-			c.Observer = core.ObserverFunc(func(_ context.Context, ev core.Event) {
-				mu.Lock()
-				defer mu.Unlock()
-				got = append(got, ev)
-			})
-		})
-		h := acquire(t, f.lock(e, "a"))
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		e := f.engine(t, onEachEvent(func(ev core.Event) {
+			mu.Lock()
+			defer mu.Unlock()
+			got = append(got, ev)
+		}))
+
+		// One caller gets the lock, and another waits for it in vain.
+		first := acquire(t, f.lock(e, "a"))
+		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 		defer cancel()
 		if _, err := f.lock(e, "a").Acquire(ctx); !errors.Is(err, core.ErrNotAcquired) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Acquire: %v, want ErrNotAcquired and the context's error", err)
 		}
-		time.Sleep(leaseDuration/3 - time.Second)
-		synctest.Wait()
-		h.Release(t.Context())
-		lost := acquire(t, f.lock(e, "a"))
-		f.owners["a"].lost(errDown)
-		<-lost.Done()
-		synctest.Wait()
 		want := []core.Event{
-			{Type: core.EventAcquired, Token: 10},
+			{Type: core.EventAcquired, Token: tokenStep},
 			{Type: core.EventWaiting},
-			{Type: core.EventNotAcquired, Duration: time.Second},
-			{Type: core.EventRenewed, Token: 10},
-			{Type: core.EventReleased, Token: 10, Duration: leaseDuration / 3},
-			{Type: core.EventAcquired, Token: 20},
-			{Type: core.EventLost, Token: 20},
+			{Type: core.EventNotAcquired, Duration: waitTimeout},
 		}
+
+		// The holder releases the lock right after its first renewal.
+		time.Sleep(firstRenewal - waitTimeout)
+		synctest.Wait()
+		first.Release(t.Context())
+		want = append(want,
+			core.Event{Type: core.EventRenewed, Token: tokenStep},
+			core.Event{Type: core.EventReleased, Token: tokenStep, Duration: firstRenewal})
+
+		// The backend reports that the next holder has lost the lock.
+		second := acquire(t, f.lock(e, "a"))
+		f.owners["a"].lost(errDown)
+		<-second.Done()
+		synctest.Wait()
+		want = append(want,
+			core.Event{Type: core.EventAcquired, Token: 2 * tokenStep},
+			core.Event{Type: core.EventLost, Token: 2 * tokenStep})
+
 		mu.Lock()
 		defer mu.Unlock()
+		if len(got) != len(want) {
+			t.Fatalf("the events are %+v, want %+v", got, want)
+		}
 		for i, ev := range got {
 			if ev.Backend != "fake" || ev.Kind != core.KindLock || ev.Name != "a" {
 				t.Errorf("event %d has the wrong backend, kind or name: %+v", i, ev)
 			}
-			if i >= len(want) || ev.Type != want[i].Type || ev.Token != want[i].Token || ev.Duration != want[i].Duration {
-				t.Errorf("event %d is %+v", i, ev)
+			if ev.Type != want[i].Type || ev.Token != want[i].Token || ev.Duration != want[i].Duration {
+				t.Errorf("event %d is %+v, want the type, token and duration of %+v", i, ev, want[i])
 			}
-		}
-		if len(got) != len(want) {
-			t.Errorf("%d events, want %d", len(got), len(want))
 		}
 	})
 }
 
+// When a renewal or a release fails, the caller's error and the observer's events wrap the original cause.
 func TestErrorsAndEventsHaveTheCause(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	// acquireObserved acquires the lock "a". errorIn returns the error in the last event of a type.
+	acquireObserved := func(t *testing.T, f *fakeBackend) (h core.Handle, errorIn func(core.EventType) error) {
 		var mu sync.Mutex
-		causes := map[core.EventType]error{}
-		hold := func(f *fakeBackend) core.Handle {
-			return acquire(t, f.lock(f.engine(t, func(c *Config) {
-				c.Observer = core.ObserverFunc(func(_ context.Context, ev core.Event) {
-					mu.Lock()
-					defer mu.Unlock()
-					causes[ev.Type] = ev.Err
-				})
-			}), "a"))
+		errs := map[core.EventType]error{}
+		e := f.engine(t, onEachEvent(func(ev core.Event) {
+			mu.Lock()
+			defer mu.Unlock()
+			errs[ev.Type] = ev.Err
+		}))
+		return acquire(t, f.lock(e, "a")), func(event core.EventType) error {
+			synctest.Wait()
+			mu.Lock()
+			defer mu.Unlock()
+			return errs[event]
 		}
-		hold(&fakeBackend{onRenew: func(context.Context, int) error { return errDown }})
-		time.Sleep(2 * leaseDuration)
+	}
 
-		err := hold(&fakeBackend{onRelease: func(context.Context) error { return errDown }}).Release(t.Context())
+	// Renewals fail until the lease has run out.
+	synctest.Test(t, func(t *testing.T) {
+		h, errorIn := acquireObserved(t, &fakeBackend{onRenew: func(context.Context, int) error { return errDown }})
+		defer h.Release(t.Context())
+		time.Sleep(2 * leaseDuration)
+		wantError(t, "the error in EventRenewFailed", errorIn(core.EventRenewFailed), errDown)
+		wantError(t, "the error in EventLost", errorIn(core.EventLost), errDown)
+	})
+
+	// The backend fails a release.
+	synctest.Test(t, func(t *testing.T) {
+		h, _ := acquireObserved(t, &fakeBackend{onRelease: func(context.Context) error { return errDown }})
+		err := h.Release(t.Context())
 		var typed *core.Error
 		if !errors.As(err, &typed) || typed.Op != "release" || typed.Name != "a" || !errors.Is(err, errDown) {
 			t.Errorf("Release: %v, want an *Error that names the lock and the cause", err)
 		}
+	})
 
+	// The caller cancels a release that hangs.
+	synctest.Test(t, func(t *testing.T) {
+		h, errorIn := acquireObserved(t, &fakeBackend{onRelease: neverReply})
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Second, cancel)
-		err = hold(&fakeBackend{onRelease: func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }}).Release(ctx)
-		if !errors.Is(err, context.Canceled) || errors.Is(err, core.ErrUnavailable) {
-			t.Errorf("a cancelled Release: %v, want the context's error", err)
+		if err := h.Release(ctx); !errors.Is(err, context.Canceled) || errors.Is(err, core.ErrUnavailable) {
+			t.Errorf("a cancelled Release: %v, want only the context's error", err)
 		}
-		synctest.Wait()
-		mu.Lock()
-		defer mu.Unlock()
-		for _, event := range []core.EventType{core.EventRenewFailed, core.EventLost} {
-			if !errors.Is(causes[event], errDown) {
-				t.Errorf("the event %s has the error %v, want the cause", event, causes[event])
-			}
-		}
-		if !errors.Is(causes[core.EventReleased], context.Canceled) {
-			t.Errorf("EventReleased has the error %v, want the result of the release", causes[core.EventReleased])
-		}
+		wantError(t, "the error in EventReleased", errorIn(core.EventReleased), context.Canceled)
 	})
 }
 
+// While a slow Release is in flight, another Release of the same handle waits for its result, until its own context ends.
 func TestALaterReleaseIsBoundedByItsOwnContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &fakeBackend{onRelease: func(context.Context) error { time.Sleep(3 * time.Second); return nil }}
-		h := acquire(t, f.lock(f.engine(t, nil), "a"))
+		const (
+			replyTime = 3 * time.Second
+			timeout   = time.Second
+		)
+		f := &fakeBackend{onRelease: succeedAfter(replyTime)}
+		h := acquire(t, f.lock(f.defaultEngine(t), "a"))
 		go h.Release(t.Context())
 		synctest.Wait()
+
 		start := time.Now()
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
 		defer cancel()
-		if err := h.Release(ctx); !errors.Is(err, context.DeadlineExceeded) || time.Since(start) != time.Second {
-			t.Errorf("Release returned %v after %v, want the end of its context after 1s", err, time.Since(start))
+		if err := h.Release(ctx); !errors.Is(err, context.DeadlineExceeded) || time.Since(start) != timeout {
+			t.Errorf("Release returned %v after %v, want DeadlineExceeded after %v", err, time.Since(start), timeout)
 		}
-		if err := h.Release(ctx); err != nil || time.Since(start) != 3*time.Second {
-			t.Errorf("Release with a dead context returned %v after %v, want the first one's result after 3s", err, time.Since(start))
+
+		// Release ignores a context that has ended before the call, as that of a deferred call often has.
+		if err := h.Release(ctx); err != nil || time.Since(start) != replyTime {
+			t.Errorf("Release with an ended context returned %v after %v, want nil after %v", err, time.Since(start), replyTime)
 		}
 		if err := h.Release(t.Context()); err != nil {
-			t.Errorf("a Release after all is done: %v", err)
+			t.Errorf("Release after the reply: %v, want nil", err)
 		}
 	})
 }
 
-// An unconfirmed Release returns the backend's error. Only the engine's own timeout adds
-// ErrUnavailable.
+// A failed Release returns the backend's error, or that of the caller's context. Neither is turned into
+// ErrUnavailable, which the engine adds only when its own timeout runs out.
 func TestFailedReleaseReturnsTheBackendError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		err := acquire(t, (&fakeBackend{onRelease: func(context.Context) error { return errDown }}).lockOnNewEngine(t)).Release(t.Context())
-		if !errors.Is(err, errDown) || errors.Is(err, core.ErrUnavailable) {
+		failing := &fakeBackend{onRelease: func(context.Context) error { return errDown }}
+		h := acquire(t, failing.lockOnNewEngine(t))
+		if err := h.Release(t.Context()); !errors.Is(err, errDown) || errors.Is(err, core.ErrUnavailable) {
 			t.Errorf("Release: %v, want only the backend's error", err)
 		}
-		h := acquire(t, (&fakeBackend{onRelease: func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }}).lockOnNewEngine(t))
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+
+		silent := &fakeBackend{onRelease: neverReply}
+		h = acquire(t, silent.lockOnNewEngine(t))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second) // shorter than the engine's timeout
 		defer cancel()
 		if err := h.Release(ctx); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, core.ErrUnavailable) {
-			t.Errorf("Release: %v, want the end of its context and nothing else", err)
+			t.Errorf("Release: %v, want only the context's error", err)
 		}
 	})
 }
 
-// lockOnNewEngine returns a lock of a new engine.
-func (f *fakeBackend) lockOnNewEngine(t *testing.T) core.Lock { return f.lock(f.engine(t, nil), "a") }
-
-// A backend that limits its calls by itself gets the caller's context.
+// The engine gives each release a deadline, so that a silent server cannot block the caller. It saves that cost if
+// the backend declares that its calls never block, or have time limits of their own.
 func TestAReleaseIsBoundedOnlyIfItMustBe(t *testing.T) {
 	for _, c := range []struct {
-		change  func(*Config)
-		bounded bool
+		cfg          Config
+		wantDeadline bool
 	}{
-		{func(*Config) {}, true},
-		{func(c *Config) { c.NeverBlocks = true }, false},
-		{func(c *Config) { c.BoundsItself = true }, false},
+		{cfg: Config{Backend: "ordinary"}, wantDeadline: true},
+		{cfg: Config{Backend: "never blocks", NeverBlocks: true}, wantDeadline: false},
+		{cfg: Config{Backend: "has its own limits", BoundsItself: true}, wantDeadline: false},
 	} {
-		cfg := Config{Backend: "test"}
-		c.change(&cfg)
-		e, err := New(cfg)
+		e, err := New(c.cfg)
 		if err != nil {
 			t.Fatal(err)
 		}
 		ctx, stop := e.releaseContext(context.Background())
-		if _, bounded := ctx.Deadline(); bounded != c.bounded {
-			t.Errorf("NeverBlocks %v, BoundsItself %v: the release has a deadline: %v", cfg.NeverBlocks, cfg.BoundsItself, bounded)
+		if _, got := ctx.Deadline(); got != c.wantDeadline {
+			t.Errorf("backend %q: the release has a deadline: %v, want %v", c.cfg.Backend, got, c.wantDeadline)
 		}
 		stop()
 		e.Close()
 	}
 }
 
+// Neither the first nor a second Release leaves the handle's internal mutex locked, which would block all later calls.
 func TestRepeatedReleaseUnlocksTheMutex(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := acquire(t, (&fakeBackend{}).lockOnNewEngine(t)).(*handle)
@@ -430,49 +483,57 @@ func TestRepeatedReleaseUnlocksTheMutex(t *testing.T) {
 	})
 }
 
-// Only an observer and local hand-off need the time at which a hold began.
+// An acquire does not record when it got the lock unless an observer or Config.LocalHandoff needs that time. This
+// saves an allocation and a read of the clock. The engine here has neither.
 func TestTimingIsRecordedOnlyIfNeeded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := acquire(t, (&fakeBackend{}).lockOnNewEngine(t)).(*handle)
+		h := acquire(t, new(fakeBackend).lockOnNewEngine(t)).(*handle)
 		if h.hold.began != nil {
-			t.Error("the time is recorded although nothing needs it")
+			t.Errorf("the start was recorded as %v, want nil", h.hold.began)
 		}
 	})
 }
 
-// A background release that begins while the engine is closing gets a whole release timeout.
+// A slow server grants a lock while Close is in progress, and then fails releases for a while. The retries of that
+// release get a whole release timeout, counted from the grant and not from the call of Close.
 func TestBackgroundReleaseDuringCloseGetsAWholeTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		// Close is called at time 0.
+		const (
+			releaseTimeout = 5 * time.Second // the default of Config.ReleaseTimeout
+			longestPause   = time.Second     // of the engine, between two attempts to release
+			grantAt        = 4 * time.Second
+			giveUpAt       = grantAt + releaseTimeout
+			recoveryAt     = giveUpAt - longestPause // later than releaseTimeout, and in time for one more attempt
+		)
 		start := time.Now()
 		f := &fakeBackend{
-			onClaim: func(context.Context) error { time.Sleep(4 * time.Second); return nil },
+			onClaim: succeedAfter(grantAt),
 			onRelease: func(context.Context) error {
-				if time.Since(start) < 8*time.Second {
+				if time.Since(start) < recoveryAt {
 					return errDown
 				}
 				return nil
 			},
 		}
-		e := f.engine(t, nil)
-		failed := make(chan error, 1)
-		go func() {
-			_, err := f.lock(e, "a").Acquire(t.Context())
-			failed <- err
-		}()
-		synctest.Wait()
-		e.Close() // Five seconds after this call, the server still refuses the release.
-		if err := <-failed; !errors.Is(err, core.ErrClosed) {
+		e := f.defaultEngine(t)
+		result := startAcquire(t.Context(), f.lock(e, "a"))
+		e.Close()
+
+		if err := <-result; !errors.Is(err, core.ErrClosed) {
 			t.Errorf("Acquire: %v, want ErrClosed", err)
 		}
-		if f.held("a") || time.Since(start) > 9*time.Second {
-			t.Errorf("after %v the lock is held: %v", time.Since(start), f.held("a"))
+		if took := time.Since(start); took > giveUpAt {
+			t.Errorf("Close took %v, want at most %v", took, giveUpAt)
 		}
+		wantSame(t, "held at the server after Close", f.held("a"), false)
 	})
 }
 
+// Each further Release of a handle succeeds too, and sends no request.
 func TestReleaseMayBeRepeatedManyTimes(t *testing.T) {
 	f := new(fakeBackend)
-	h := acquire(t, f.lock(f.engine(t, nil), "a"))
+	h := acquire(t, f.lock(f.defaultEngine(t), "a"))
 	for range 3 {
 		if err := h.Release(t.Context()); err != nil {
 			t.Fatal(err)
@@ -481,20 +542,21 @@ func TestReleaseMayBeRepeatedManyTimes(t *testing.T) {
 	wantSame(t, "releases at the backend", f.releases, 1)
 }
 
-// Whatever a failed release has left in flight is cancelled before the next one is sent.
+// GiveBack retries a release in the background. It cancels the context of a failed attempt before it makes the
+// next, so that nothing of the failed request stays in flight.
 func TestEachBackgroundReleaseEndsItsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := new(fakeBackend).engine(t, nil)
-		var contexts []context.Context
-		firstErr := make(chan error)
+		e := new(fakeBackend).defaultEngine(t)
+		var errOfFirstCtx func() error
+		duringSecondAttempt := make(chan error)
 		e.GiveBack(func(ctx context.Context) error {
-			contexts = append(contexts, ctx)
-			if len(contexts) == 1 {
+			if errOfFirstCtx == nil {
+				errOfFirstCtx = ctx.Err
 				return errDown
 			}
-			firstErr <- contexts[0].Err()
+			duringSecondAttempt <- errOfFirstCtx()
 			return nil
 		})
-		wantError(t, "the first context during the second release", <-firstErr, context.Canceled)
+		wantError(t, "the first context during the second attempt", <-duringSecondAttempt, context.Canceled)
 	})
 }

@@ -9,11 +9,11 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
-// A fixedTimeClaimer records the time that it is asked for. Its leases begin some time before their request.
+// A fixedTimeClaimer supports core.HoldFor for up to an hour.
 type fixedTimeClaimer struct {
 	portableClaimer
-	early time.Duration
-	asked time.Duration
+	early time.Duration // how long before its request each lease begins
+	asked time.Duration // the lease that the engine has asked for
 }
 
 func (c *fixedTimeClaimer) ForFixedTime(d time.Duration) (Claimer, error) {
@@ -32,54 +32,73 @@ func (c *fixedTimeClaimer) Claim(ctx context.Context) (Claim, error) {
 	return claim, err
 }
 
+// fixedTime returns a claimer of the lock "a" for core.HoldFor, whose leases begin that long before their request.
 func (f *fakeBackend) fixedTime(early time.Duration) *fixedTimeClaimer {
 	return &fixedTimeClaimer{portableClaimer: portableClaimer{fakeClaimer{f, "a"}}, early: early}
 }
 
+// core.HoldFor keeps a lock for a fixed time, by asking the backend for a lease of that length. The lease is rounded
+// up to whole milliseconds, and to MinLease.
 func TestHoldForRoundsItsTimeUp(t *testing.T) {
-	for d, want := range map[time.Duration]struct {
-		lease time.Duration
-		err   error
+	const tooLong = 2 * time.Hour // The fake backend rejects a lease of more than an hour.
+	for _, c := range []struct {
+		holdFor   time.Duration
+		wantLease time.Duration // 0: the backend is not asked
+		wantErr   error
 	}{
-		0:               {0, core.ErrInvalid},
-		1:               {MinLease, nil},
-		time.Second + 1: {time.Second + time.Millisecond, nil},
-		2 * time.Hour:   {2 * time.Hour, core.ErrInvalid},
+		{holdFor: 0, wantLease: 0, wantErr: core.ErrInvalid},
+		{holdFor: time.Nanosecond, wantLease: MinLease},
+		{holdFor: time.Second + time.Nanosecond, wantLease: time.Second + time.Millisecond},
+		{holdFor: tooLong, wantLease: tooLong, wantErr: core.ErrInvalid},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f := new(fakeBackend)
-			c := f.fixedTime(0)
-			wantError(t, "HoldFor", core.HoldFor(t.Context(), f.engine(t, nil).NewLock("a", c), d), want.err)
-			wantSame(t, "the lease", c.asked, want.lease)
+			claimer := f.fixedTime(0) // Its leases begin with their request.
+			err := core.HoldFor(t.Context(), f.defaultEngine(t).NewLock("a", claimer), c.holdFor)
+			wantError(t, "HoldFor "+c.holdFor.String(), err, c.wantErr)
+			wantSame(t, "the lease for "+c.holdFor.String(), claimer.asked, c.wantLease)
 		})
 	}
 }
 
+// core.HoldFor takes a lock and leaves its lease to expire. A lease that began before the call, as a shared one may,
+// would end too early, so HoldFor renews it once. If that renewal fails, the lock is released.
 func TestHoldForRenewsOnlyALeaseThatWouldEndTooEarly(t *testing.T) {
-	for _, c := range []struct {
-		early    time.Duration
-		renewals int
-		err      error // of a renewal
-	}{{0, 0, nil}, {1, 1, nil}, {1, 1, errDown}} {
+	for name, c := range map[string]struct {
+		leaseAge     time.Duration // at the time of the call
+		renewalErr   error
+		wantRenewals int
+		wantHeld     bool
+	}{
+		"a new lease":      {leaseAge: 0, wantRenewals: 0, wantHeld: true},
+		"an older lease":   {leaseAge: time.Nanosecond, wantRenewals: 1, wantHeld: true},
+		"a failed renewal": {leaseAge: time.Nanosecond, renewalErr: errDown, wantRenewals: 1, wantHeld: false},
+	} {
 		synctest.Test(t, func(t *testing.T) {
-			f := &fakeBackend{onRenew: func(context.Context, int) error { return c.err }}
-			e := f.engine(t, nil)
-			wantError(t, "HoldFor", core.HoldFor(t.Context(), e.NewLock("a", f.fixedTime(c.early)), leaseDuration), c.err)
+			f := &fakeBackend{onRenew: func(context.Context, int) error { return c.renewalErr }}
+			e := f.defaultEngine(t)
+			start := time.Now()
+			err := core.HoldFor(t.Context(), e.NewLock("a", f.fixedTime(c.leaseAge)), leaseDuration)
+			wantError(t, name+": HoldFor", err, c.renewalErr)
 			synctest.Wait()
-			wantSame(t, "renewals", len(f.renewals(time.Now())), c.renewals)
-			wantSame(t, "held at the server", f.held("a"), c.err == nil)
-			wantSame(t, "holds of the provider", len(e.Activity().Holds), 0)
+			wantSame(t, name+": renewals", len(f.renewals(start)), c.wantRenewals)
+			wantSame(t, name+": held at the server", f.held("a"), c.wantHeld)
+			wantSame(t, name+": locks that the engine still tracks", len(e.Activity().Holds), 0)
 		})
 	}
 }
 
-// The new primary may have missed a hold for the same time, which no handle can end.
+// With the option Failover, no lock is granted on a new primary for a pause, in which holders on the old one notice
+// their loss. A lock from core.HoldFor has no holder that could notice, so HoldFor waits longer by its own time.
 func TestHoldForPausesLongerByItsTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &fakePrimary{server: "a"}
-		l := p.open(t).NewRef(nil, nil).NewLock("a", p.fixedTime(0))
+		const holdTime = leaseDuration
+		primary := &fakePrimary{server: "a"} // No client has seen this server yet, so it counts as a new primary.
+		e := primary.open(t)                 // an engine with the option Failover, whose pause is testPause
+		claimer := primary.fixedTime(0)      // Its leases begin with their request.
+		l := e.NewRef(nil /* provider */, nil /* closeProvider */).NewLock("a", claimer)
 		start := time.Now()
-		wantSame(t, "HoldFor", core.HoldFor(t.Context(), l, leaseDuration), nil)
-		wantSame(t, "the wait", time.Since(start), testPause+leaseDuration)
+		wantSame(t, "the error of HoldFor", core.HoldFor(t.Context(), l, holdTime), nil)
+		wantSame(t, "the wait", time.Since(start), testPause+holdTime)
 	})
 }

@@ -3,6 +3,7 @@ package driver
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,42 +14,49 @@ import (
 // countHolds checks the links of Engine.holds, and returns its length.
 func (e *Engine) countHolds(t *testing.T) (n int) {
 	t.Helper()
+	const moreThanAnyTestHolds = 1000
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	var prev *hold
-	for h := e.holds.first; h != nil; prev, h = h, h.entry.next {
+	for h := e.holds.first; h != nil; h = h.entry.next {
 		if h.entry.prev != prev {
 			t.Fatal("the list of holds is broken")
 		}
-		if n++; n > 1000 {
+		prev = h
+		n++
+		if n > moreThanAnyTestHolds {
 			t.Fatal("the list of holds has a cycle")
 		}
 	}
 	return n
 }
 
+// The engine keeps its held locks in a linked list, so that Close can end them. The list stays intact whether locks
+// are released from its ends or from its middle, and Close ends exactly those that remain.
 func TestEngineListsItsHolds(t *testing.T) {
-	for _, order := range [][]int{{0, 1, 2, 3, 4}, {4, 3, 2, 1, 0}, {2, 1, 3, 0, 4}, {0, 4, 2, 1, 3}} {
+	names := []string{"a", "b", "c", "d", "e"}
+	for _, released := range [][]string{{"a", "b", "c"}, {"e", "d", "c"}, {"c", "b", "d"}, {"a", "e", "c"}} {
 		synctest.Test(t, func(t *testing.T) {
 			f := &fakeBackend{}
-			e := f.engine(t, nil)
-			var handles []core.Handle
-			for _, name := range []string{"a", "b", "c", "d", "e"} {
-				handles = append(handles, acquire(t, f.lock(e, name)))
+			e := f.defaultEngine(t)
+			handles := map[string]core.Handle{}
+			for _, name := range names {
+				handles[name] = acquire(t, f.lock(e, name))
 			}
-			for left := len(order); left > 2; left-- {
-				handles[order[len(order)-left]].Release(t.Context())
-				if n := e.countHolds(t); n != left-1 {
-					t.Fatalf("%d holds are known, want %d", n, left-1)
-				}
+
+			remaining := len(names)
+			for _, name := range released {
+				handles[name].Release(t.Context())
+				remaining--
+				wantSame(t, "the length of the list after the release of "+name, e.countHolds(t), remaining)
 			}
+
 			e.Close()
-			if n := e.countHolds(t); n != 0 {
-				t.Errorf("%d holds are known after Close", n)
-			}
-			for i, at := range order {
-				if err := handles[at].Err(); errors.Is(err, core.ErrLost) != (i >= 3) {
-					t.Errorf("hold %d: %v", at, err)
+			wantSame(t, "the length of the list after Close", e.countHolds(t), 0)
+			for name, h := range handles {
+				wantLost := !slices.Contains(released, name)
+				if err := h.Err(); errors.Is(err, core.ErrLost) != wantLost {
+					t.Errorf("after releasing %v and Close, Err of %s is %v; want ErrLost: %v", released, name, err, wantLost)
 				}
 			}
 		})
@@ -62,6 +70,7 @@ func (b bareClaim) Lease()   {}
 func (b bareClaim) Watch()   {}
 func (b bareClaim) Succeed() {}
 
+// A bareClaimer grants claims that have only the required methods.
 type bareClaimer struct{ fakeClaimer }
 
 func (c bareClaimer) Claim(ctx context.Context) (Claim, error) {
@@ -72,24 +81,35 @@ func (c bareClaimer) Claim(ctx context.Context) (Claim, error) {
 	return bareClaim{claim.(*fakeClaim)}, nil
 }
 
+// A backend need not implement the optional interfaces for leases, reports of a loss and local hand-off. A lock then
+// passes to the next waiter by an ordinary release and acquire, even with Config.LocalHandoff.
 func TestClaimWithoutOptionalMethods(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{}
 		e := f.engine(t, func(c *Config) { c.LocalHandoff = Handoff{Count: 10, For: time.Hour} })
 		l := e.NewLock("a", bareClaimer{fakeClaimer{f, "a"}})
-		h := acquire(t, l)
-		next := make(chan core.Handle)
-		go func() { next <- acquire(t, l) }()
+		first := acquire(t, l)
+		granted := make(chan core.Handle)
+		go func() { granted <- acquire(t, l) }()
 		synctest.Wait()
-		h.Release(t.Context())
-		(<-next).Release(t.Context())
 
-		plain := f.engine(t, func(c *Config) { c.Lease, c.Renewer = 0, nil })
-		h = acquire(t, f.lock(plain, "b"))
-		time.Sleep(time.Hour)
-		if err := h.Err(); err != nil {
-			t.Errorf("a provider without leases lost a hold: %v", err)
-		}
+		first.Release(t.Context())
+		second := <-granted // The test fails with a deadlock if the waiter never gets the lock.
+		second.Release(t.Context())
+	})
+}
+
+// An engine that is configured without leases lets no lock expire, even if the backend's grant names a lease.
+func TestEngineWithoutLeasesLosesNoHold(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakeBackend{}
+		e := f.engine(t, func(c *Config) {
+			c.Lease = 0
+			c.Renewer = nil
+		})
+		h := acquire(t, f.lock(e, "a"))
+		time.Sleep(time.Hour) // far longer than the lease that the fake backend names
+		wantSame(t, "Err after an hour", h.Err(), nil)
 	})
 }
 
@@ -104,6 +124,7 @@ func (d lostDuringLeaseClaim) Lease() (time.Time, time.Duration) {
 	return d.fakeClaim.Lease()
 }
 
+// A lostDuringLeaseClaimer grants claims of the type lostDuringLeaseClaim.
 type lostDuringLeaseClaimer struct {
 	fakeClaimer
 	engine *Engine
@@ -117,37 +138,44 @@ func (c lostDuringLeaseClaimer) Claim(ctx context.Context) (Claim, error) {
 	return lostDuringLeaseClaim{claim.(*fakeClaim), c.engine}, nil
 }
 
+// A lock may be lost just after its grant, while the engine is setting up its renewals. The acquire then fails, and
+// no renewal is ever sent. The claimer of this test causes a loss at exactly that moment.
 func TestAHoldThatIsLostAsItBeginsIsNotRenewed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{}
-		e := f.engine(t, nil)
-		if _, err := e.NewLock("a", lostDuringLeaseClaimer{fakeClaimer{f, "a"}, e}).TryAcquire(t.Context()); !errors.Is(err, core.ErrUnavailable) {
-			t.Errorf("Acquire: %v, want ErrUnavailable", err)
+		e := f.defaultEngine(t)
+		l := e.NewLock("a", lostDuringLeaseClaimer{fakeClaimer: fakeClaimer{f, "a"}, engine: e})
+		start := time.Now()
+		if _, err := l.TryAcquire(t.Context()); !errors.Is(err, core.ErrUnavailable) {
+			t.Errorf("TryAcquire: %v, want ErrUnavailable", err)
 		}
 		time.Sleep(10 * leaseDuration)
-		if at := f.renewals(time.Now()); len(at) != 0 {
-			t.Errorf("%d renewals were sent for a hold that never began", len(at))
+		if at := f.renewals(start); len(at) != 0 {
+			t.Errorf("renewals were sent after %v, want none", at)
 		}
 	})
 }
 
-// An acquire that succeeds while a later one still waits must leave no trace of either list in the other.
+// Activity lists who holds a lock and who waits for it. As the lock passes along a queue of waiters, each moves from
+// the waits to the holds, and disappears with its release.
 func TestActivityAfterTheReleaseOfAHoldThatHadWaited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		const waiters = 2
 		f := &fakeBackend{}
-		e := f.engine(t, nil)
+		e := f.defaultEngine(t)
 		l := f.lock(e, "a")
 		first := acquire(t, l)
 		granted := make(chan core.Handle)
-		for range 2 {
+		for range waiters {
 			go func() { granted <- acquire(t, l) }()
 			synctest.Wait()
 		}
+
 		first.Release(t.Context())
-		for waiters := 1; waiters >= 0; waiters-- {
+		for served := 1; served <= waiters; served++ {
 			h := <-granted
-			if got := e.Activity(); len(got.Holds) != 1 || len(got.Waits) != waiters {
-				t.Errorf("%d holds and %d waits, want 1 and %d", len(got.Holds), len(got.Waits), waiters)
+			if got := e.Activity(); len(got.Holds) != 1 || len(got.Waits) != waiters-served {
+				t.Errorf("%d holds and %d waits, want 1 and %d", len(got.Holds), len(got.Waits), waiters-served)
 			}
 			h.Release(t.Context())
 		}

@@ -6,41 +6,80 @@ import (
 	"time"
 )
 
+// A Latency lengthens timeouts while a backend is slow. Requests get twice, and releases three times, as long as the
+// slowest reply of the last lease, up to half a lease. A request that timed out lengthens only the timeout of
+// requests: to twice its time, up to a quarter of a lease, and for timeoutMemory.
 func TestTimeoutsFollowSlowRequests(t *testing.T) {
-	const usual, lease = time.Second, time.Minute
+	const (
+		usual = time.Second // the configured timeout
+		lease = time.Minute
+		slow  = 4 * time.Second // any time above slowRequest, the threshold below which a request is ignored
+	)
 	type request struct {
 		took     time.Duration
 		timedOut bool
-		then     time.Duration // passes afterwards
+		thenIdle time.Duration // the time that passes afterwards
 	}
 	for name, c := range map[string]struct {
-		requests         []request
-		request, release time.Duration
+		history                  []request
+		wantRequest, wantRelease time.Duration // the timeouts after that history
 	}{
-		"no request":                     {nil, usual, usual},
-		"a quick request":                {[]request{{took: slowRequest - 1}}, usual, usual},
-		"a slow reply":                   {[]request{{took: slowRequest}}, 2 * time.Second, 3 * time.Second},
-		"a timeout":                      {[]request{{took: 3 * time.Second, timedOut: true}}, 6 * time.Second, usual},
-		"a retry after a timeout":        {[]request{{took: 3 * time.Second, timedOut: true, then: timeoutMemory}}, 6 * time.Second, usual},
-		"an old timeout":                 {[]request{{took: 3 * time.Second, timedOut: true, then: timeoutMemory + 1}}, usual, usual},
-		"a very slow reply":              {[]request{{took: lease}}, lease / 2, lease / 2},
-		"a very long timeout":            {[]request{{took: lease, timedOut: true}}, lease / 4, usual},
-		"a lease later":                  {[]request{{took: 4 * time.Second, then: lease}}, 8 * time.Second, 12 * time.Second},
-		"more than a lease later":        {[]request{{took: 4 * time.Second, then: lease + 1}}, usual, usual},
-		"a similar reply keeps the peak": {[]request{{took: 4 * time.Second, then: lease / 2}, {took: 2*time.Second + 1, then: lease}}, 8 * time.Second, 12 * time.Second},
-		"a quicker reply does not":       {[]request{{took: 4 * time.Second, then: lease / 2}, {took: 2 * time.Second, then: lease}}, usual, usual},
+		"no request": {wantRequest: usual, wantRelease: usual},
+		"a reply just below the threshold": {
+			history:     []request{{took: slowRequest - time.Nanosecond}},
+			wantRequest: usual, wantRelease: usual,
+		},
+		"a reply at the threshold": {
+			history:     []request{{took: slowRequest}},
+			wantRequest: 2 * slowRequest, wantRelease: 3 * slowRequest,
+		},
+		"a very slow reply": {
+			history:     []request{{took: lease}},
+			wantRequest: lease / 2, wantRelease: lease / 2,
+		},
+		"a slow reply a lease ago": {
+			history:     []request{{took: slow, thenIdle: lease}},
+			wantRequest: 2 * slow, wantRelease: 3 * slow,
+		},
+		"a slow reply more than a lease ago": {
+			history:     []request{{took: slow, thenIdle: lease + time.Nanosecond}},
+			wantRequest: usual, wantRelease: usual,
+		},
+		"a reply more than half as slow keeps the slow one in memory for another lease": {
+			history:     []request{{took: slow, thenIdle: lease / 2}, {took: slow/2 + time.Nanosecond, thenIdle: lease}},
+			wantRequest: 2 * slow, wantRelease: 3 * slow,
+		},
+		"a reply half as slow does not": {
+			history:     []request{{took: slow, thenIdle: lease / 2}, {took: slow / 2, thenIdle: lease}},
+			wantRequest: usual, wantRelease: usual,
+		},
+		"a timeout": {
+			history:     []request{{took: slow, timedOut: true}},
+			wantRequest: 2 * slow, wantRelease: usual,
+		},
+		"a very long timeout": {
+			history:     []request{{took: lease, timedOut: true}},
+			wantRequest: lease / 4, wantRelease: usual,
+		},
+		"a timeout that is still remembered": {
+			history:     []request{{took: slow, timedOut: true, thenIdle: timeoutMemory}},
+			wantRequest: 2 * slow, wantRelease: usual,
+		},
+		"a timeout that is forgotten": {
+			history:     []request{{took: slow, timedOut: true, thenIdle: timeoutMemory + time.Nanosecond}},
+			wantRequest: usual, wantRelease: usual,
+		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var l Latency
 			l.AllowLease(lease)
-			l.AllowLease(lease / 10)
-			for _, r := range c.requests {
+			l.AllowLease(lease / 10) // Only the longest lease in use counts.
+			for _, r := range c.history {
 				l.Record(r.took, r.timedOut)
-				time.Sleep(r.then)
+				time.Sleep(r.thenIdle)
 			}
-			if release, request := l.releaseTimeout(usual), l.RequestTimeout(usual); request != c.request || release != c.release {
-				t.Errorf("%s: the timeouts are %v and %v, want %v and %v", name, request, release, c.request, c.release)
-			}
+			wantSame(t, name+": the timeout of a release", l.releaseTimeout(usual), c.wantRelease)
+			wantSame(t, name+": the timeout of a request", l.RequestTimeout(usual), c.wantRequest)
 			if !l.mu.TryLock() {
 				t.Errorf("%s: the mutex is still locked", name)
 			}

@@ -2,7 +2,6 @@ package driver
 
 import (
 	"context"
-	"errors"
 	"math/rand/v2"
 	"runtime"
 	"sync"
@@ -35,32 +34,41 @@ func (e *Engine) waitUntil(t *testing.T, what string, f func() bool) {
 // leakTimerStopped reports whether the leak detector is idle. The caller holds Engine.mu.
 func (e *Engine) leakTimerStopped() bool { return !e.leaks.armed }
 
+// abandonedNames records the locks that were released because their handles were garbage-collected.
+type abandonedNames struct{ names sync.Map }
+
+func (a *abandonedNames) record(ev core.Event) {
+	if ev.Type == core.EventAbandoned {
+		a.names.Store(ev.Name, true)
+	}
+}
+
+func (a *abandonedNames) has(name string) bool {
+	_, ok := a.names.Load(name)
+	return ok
+}
+
+// The leak detector's timer attaches a runtime cleanup to each handle that is held for a while. The garbage collector
+// then releases the lock of a handle that the program has dropped, and leaves alone one that the program keeps.
 func TestOldHoldGetsACleanup(t *testing.T) {
 	f := &fakeBackend{}
-	var abandoned sync.Map
-	e := f.engine(t, func(c *Config) {
-		c.Observer = core.ObserverFunc(func(_ context.Context, ev core.Event) {
-			if ev.Type == core.EventAbandoned {
-				abandoned.Store(ev.Name, true)
-			}
-		})
-	})
+	var abandoned abandonedNames
+	e := f.engine(t, onEachEvent(abandoned.record))
 	kept := acquire(t, f.lock(e, "kept"))
 	for range 100 { // Short holds must not hide the older holds from the leak detector.
 		acquire(t, f.lock(e, "short")).Release(t.Context())
 	}
-	acquireWithCleanup(t, f.lock(e, "dropped"), e)
-	for got := false; !got; _, got = abandoned.Load("dropped") {
+
+	acquireWithCleanup(t, f.lock(e, "dropped"), e) // The handle is dropped on purpose.
+	for !abandoned.has("dropped") {
 		runtime.GC()
 		time.Sleep(time.Millisecond)
 	}
-	acquire(t, f.lock(e, "dropped")).Release(t.Context())
-	if _, wrong := abandoned.Load("kept"); wrong || kept.Err() != nil {
-		t.Errorf("a hold whose handle is still there was ended: %v", kept.Err())
-	}
-	if err := kept.Release(t.Context()); err != nil {
-		t.Errorf("Release of an old hold: %v", err)
-	}
+	acquire(t, f.lock(e, "dropped")).Release(t.Context()) // This would block if the lock were still held.
+
+	wantSame(t, "the kept handle was reported as abandoned", abandoned.has("kept"), false)
+	wantSame(t, "Err of the kept handle", kept.Err(), nil)
+	wantSame(t, "Release of the kept handle", kept.Release(t.Context()), nil)
 	e.waitUntil(t, "the leak timer has stopped", e.leakTimerStopped)
 }
 
@@ -79,9 +87,10 @@ func acquireWithCleanup(t *testing.T, l core.Lock, e *Engine) *handle {
 	return h
 }
 
-// A kept hold may be all that refers to its provider, whose files the runtime would close.
+// A program that has called Done may keep only that channel, and drop both the handle and the provider. The garbage
+// collector must then neither release the lock nor free its state, the hold, until the lock has ended.
 func TestDoneKeepsAnOldHoldUntilItEnds(t *testing.T) {
-	ref := func() weak.Pointer[hold] {
+	acquireAndDropEverything := func() weak.Pointer[hold] {
 		e, err := New(Config{Backend: "test", NeverBlocks: true})
 		if err != nil {
 			t.Fatal(err)
@@ -89,48 +98,50 @@ func TestDoneKeepsAnOldHoldUntilItEnds(t *testing.T) {
 		h := acquireWithCleanup(t, e.NewLock("a", new(nopClaimer)), e)
 		_ = h.Done()
 		return weak.Make(h.hold)
-	}()
-	for range 3 {
+	}
+	weakHold := acquireAndDropEverything()
+	for range 3 { // One collection finds the handle, and only a later one could free the hold.
 		collectGarbage()
 	}
-	if ref.Value() == nil || ref.Value().Err() != nil {
+	if weakHold.Value() == nil || weakHold.Value().Err() != nil {
 		t.Fatal("the hold was collected or released")
 	}
-	e := ref.Value().mode.engine
+
+	// Close ends the lock, after which the hold must not stay in memory.
+	e := weakHold.Value().mode.engine
 	_ = e.Close()
 	e.waitUntil(t, "the hold is garbage", func() bool {
 		runtime.GC()
-		return ref.Value() == nil
+		return weakHold.Value() == nil
 	})
 }
 
-// Only the Release that is in flight refers to the handle.
+// Release is often the program's last use of a handle. A garbage collection during that call must not mistake the
+// handle for one that was dropped without a release.
 func TestHandleIsNotAbandonedDuringRelease(t *testing.T) {
-	var releasing, abandoned atomic.Bool
+	// Release begins by reading the clock, so a fake clock can run the garbage collector inside it.
+	var collectAtNextRead atomic.Bool
 	clock := lease.Clock{Now: func() time.Time {
-		if releasing.Swap(false) {
-			for range 3 {
+		if collectAtNextRead.Swap(false) {
+			for range 3 { // The further rounds give the handle's cleanup time to run.
 				collectGarbage()
 			}
 		}
 		return time.Now()
 	}}
 	f := &fakeBackend{}
-	e := f.engineAt(t, clock, func(c *Config) {
-		c.Observer = core.ObserverFunc(func(_ context.Context, ev core.Event) {
-			if ev.Type == core.EventAbandoned {
-				abandoned.Store(true)
-			}
-		})
-	})
+	var abandoned abandonedNames
+	e := f.engineAt(t, clock, onEachEvent(abandoned.record))
 	h := acquireWithCleanup(t, f.lock(e, "a"), e)
-	releasing.Store(true)
+
+	collectAtNextRead.Store(true)
 	if err := h.Release(t.Context()); err != nil {
 		t.Error(err)
 	}
-	if releasing.Load() || abandoned.Load() {
-		t.Errorf("garbage was collected: %v; the handle was reported as abandoned: %v", !releasing.Load(), abandoned.Load())
+	if collectAtNextRead.Load() {
+		t.Error("Release did not read the clock, so the garbage collector did not run")
 	}
+	wantSame(t, "reported as abandoned", abandoned.has("a"), false)
 }
 
 // collectGarbage runs the garbage collector, and returns once a cleanup has run.
@@ -141,7 +152,8 @@ func collectGarbage() {
 	<-cleaned
 }
 
-// Close and Release run before, while and after the handles get their cleanups.
+// Close stops the timer by which the engine watches for dropped handles, at whatever moment it is called. Many
+// engines are closed at random times, half of them with their lock still held.
 func TestCloseStopsTheLeakDetector(t *testing.T) {
 	var all sync.WaitGroup
 	for i := range 100 {
@@ -155,6 +167,7 @@ func TestCloseStopsTheLeakDetector(t *testing.T) {
 			if err != nil {
 				t.Error(err)
 			}
+			// The timer fires after one cleanupDelay and after two. The sleep ends before, between or after these times.
 			time.Sleep(cleanupDelay/2 + rand.N(2*cleanupDelay))
 			if i%2 == 0 {
 				if err := held.Release(context.Background()); err != nil {
@@ -174,63 +187,63 @@ func TestCloseStopsTheLeakDetector(t *testing.T) {
 // The following tests enable the leak detector inside a synctest bubble. That is safe because
 // they keep each handle with a cleanup until Release has stopped the cleanup.
 
+// A runtime cleanup releases the lock of a dropped handle, but is too costly for short holds. So a timer with the
+// period cleanupDelay attaches it only at its second tick after the acquire, even if older handles have theirs.
 func TestNewHoldGetsNoCleanupTooEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		const halfTick = cleanupDelay / 2 // keeps each check away from the ticks
 		f := &fakeBackend{}
-		e := f.engine(t, nil)
-		e.leaks.enabled = true
-		first := acquire(t, f.lock(e, "first"))
-		time.Sleep(2*cleanupDelay + cleanupDelay/2)
-		second := acquire(t, f.lock(e, "second"))
-		for _, c := range []struct {
-			after      time.Duration
-			hasCleanup bool
-		}{{cleanupDelay + cleanupDelay/2, false}, {cleanupDelay, true}} {
-			time.Sleep(c.after)
+		e := f.defaultEngine(t)
+		e.leaks.enabled = true // It is off by default in virtual time.
+		hasCleanup := func(h core.Handle) bool {
 			synctest.Wait()
 			e.mu.Lock()
-			older, hasCleanup := first.(*handle).hold.gc.hasCleanup, second.(*handle).hold.gc.hasCleanup
-			e.mu.Unlock()
-			if !older || hasCleanup != c.hasCleanup {
-				t.Errorf("%v later the old handle has a cleanup: %v, the new handle: %v", c.after, older, hasCleanup)
-			}
+			defer e.mu.Unlock()
+			return h.(*handle).hold.gc.hasCleanup
 		}
-		first.Release(t.Context())
-		second.Release(t.Context())
+		older := acquire(t, f.lock(e, "older"))
+		defer older.Release(t.Context())
+		time.Sleep(2*cleanupDelay + halfTick) // The timer has served that handle, and stopped.
+
+		newer := acquire(t, f.lock(e, "newer")) // This starts the timer again.
+		defer newer.Release(t.Context())
+		time.Sleep(cleanupDelay + halfTick)
+		wantSame(t, "after one tick, the older handle has a cleanup", hasCleanup(older), true)
+		wantSame(t, "after one tick, the newer handle has a cleanup", hasCleanup(newer), false)
+
+		time.Sleep(cleanupDelay)
+		wantSame(t, "after two ticks, the older handle has a cleanup", hasCleanup(older), true)
+		wantSame(t, "after two ticks, the newer handle has a cleanup", hasCleanup(newer), true)
 	})
 }
 
+// An acquire starts the timer by which the engine watches for dropped handles. Close does not wait for that timer to fire.
 func TestCloseDoesNotWaitForTheLeakDetector(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{}
-		e := f.engine(t, nil)
-		e.leaks.enabled = true
+		e := f.defaultEngine(t)
+		e.leaks.enabled = true // It is off by default in virtual time.
 		acquire(t, f.lock(e, "a")).Release(t.Context())
 		start := time.Now()
 		e.Close()
-		if took := time.Since(start); took != 0 {
-			t.Errorf("Close took %v", took)
-		}
+		wantSame(t, "the time that Close took", time.Since(start), 0)
 	})
 }
 
-// Close needs a while to end thousands of holds, whose handles the program no longer needs.
+// A program may drop its handles and leave their release to Close. If the garbage collector finds such a handle
+// before Close has reached it, the lock still ends with ErrClosed, and is not reported as abandoned.
 func TestHandleIsNotAbandonedDuringClose(t *testing.T) {
-	var abandoned atomic.Bool
 	f := &fakeBackend{}
-	e := f.engine(t, func(c *Config) {
-		c.Observer = core.ObserverFunc(func(_ context.Context, ev core.Event) {
-			if ev.Type == core.EventAbandoned {
-				abandoned.Store(true)
-			}
-		})
-	})
-	dropped := acquire(t, f.lock(e, "dropped")).(*handle)
-	newer := acquire(t, f.lock(e, "newer")).(*handle) // Close ends it first.
-	newer.hold.state.onEnd.Add(&newer.hold.mu, &newer.hold.state.err, func(error) { dropped.hold.abandon() })
+	var abandoned abandonedNames
+	e := f.engine(t, onEachEvent(abandoned.record))
+	older := acquire(t, f.lock(e, "older")).(*handle)
+	newer := acquire(t, f.lock(e, "newer")).(*handle)
+	// Close ends the newer lock first. At that moment, do what the garbage collector would do to the older one.
+	newer.AfterEnd(func(error) { older.hold.abandon() })
+
 	_ = e.Close()
-	if err := dropped.Err(); abandoned.Load() || !errors.Is(err, core.ErrClosed) {
-		t.Errorf("the hold ended with %v; reported as abandoned: %v", err, abandoned.Load())
-	}
+	wantError(t, "Err of the older handle", older.Err(), core.ErrClosed)
+	wantSame(t, "the older handle was reported as abandoned", abandoned.has("older"), false)
+	wantSame(t, "the newer handle was reported as abandoned", abandoned.has("newer"), false)
 	runtime.KeepAlive(newer)
 }

@@ -16,130 +16,148 @@ import (
 	"github.com/distlock/distlock-go/core/locktest"
 )
 
+// Without a successful renewal, a handle ends before the server's lease does. For that the client counts the lease
+// from before its request, however slow the grant was, and relies only on trustedLease: the lease less a safety margin.
 func TestDeadlineCountsFromBeforeTheRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		const grantDelay = time.Second
 		f := &fakeBackend{
-			onClaim: func(context.Context) error { time.Sleep(time.Second); return nil },
-			onRenew: func(ctx context.Context, _ int) error { <-ctx.Done(); return ctx.Err() }, // hangs forever
+			onClaim: succeedAfter(grantDelay),
+			onRenew: func(ctx context.Context, _ int) error { return neverReply(ctx) },
 		}
 		start := time.Now()
-		h := acquire(t, f.lock(f.engine(t, nil), "a"))
-		until := f.owners["a"].until
-		time.Sleep(trustedLease - time.Second - 1)
+		h := acquire(t, f.lock(f.defaultEngine(t), "a"))
+		expiryOnServer := f.owners["a"].until
+
+		time.Sleep(trustedLease - grantDelay - time.Nanosecond)
 		if err := h.Err(); err != nil {
-			t.Errorf("a nanosecond before the deadline Err is %v", err)
+			t.Errorf("a nanosecond before the deadline Err is %v, want nil", err)
 		}
 		if got := lostAfter(t, h, start); got != trustedLease {
 			t.Errorf("lost %v after the request was sent, want %v", got, trustedLease)
 		}
-		if !time.Now().Before(until) {
+		if !time.Now().Before(expiryOnServer) {
 			t.Error("the server could have granted the lock to another before the client gave up")
 		}
 	})
 }
 
+// A lock is renewed three times in each lease for as long as it is held, and never after its release.
 func TestRenewalsKeepALeaseForADay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &fakeBackend{onRenew: func(context.Context, int) error { time.Sleep(50 * time.Millisecond); return nil }}
-		h := acquire(t, f.lock(f.engine(t, nil), "a"))
-		time.Sleep(24 * time.Hour)
-		if err := h.Err(); err != nil {
-			t.Fatalf("after a day: %v", err)
+		const (
+			day       = 24 * time.Hour
+			interval  = leaseDuration / 3     // from the sending of one renewal to the next
+			replyTime = 50 * time.Millisecond // must not add to the interval
+			expected  = int(day / interval)
+			least     = expected - 1         // The last one is due just as the day ends.
+			most      = expected * 102 / 100 // The engine may send each up to 2 % early, to batch it with others.
+		)
+		f := &fakeBackend{onRenew: func(context.Context, int) error {
+			time.Sleep(replyTime)
+			return nil
+		}}
+		start := time.Now()
+		h := acquire(t, f.lock(f.defaultEngine(t), "a"))
+		time.Sleep(day)
+		wantSame(t, "Err after a day", h.Err(), nil)
+		if n := len(f.renewals(start)); n < least || n > most {
+			t.Errorf("%d renewals in a day, want %d to %d", n, least, most)
 		}
-		// Each renewal is due a third of the lease duration after the previous one was sent.
-		if n, want := len(f.renewals(time.Now())), int(24*time.Hour/(leaseDuration/3)); n < want-1 || n > want*102/100 {
-			t.Errorf("%d renewals in a day, want about %d", n, want)
-		}
-		if err := h.Release(t.Context()); err != nil {
-			t.Error(err)
-		}
-		n := len(f.renewals(time.Now()))
+
+		wantSame(t, "the error of Release", h.Release(t.Context()), nil)
+		atRelease := len(f.renewals(start))
 		time.Sleep(time.Hour)
-		if len(f.renewals(time.Now())) != n {
-			t.Error("a renewal was sent after the release")
-		}
+		wantSame(t, "renewals after the release", len(f.renewals(start))-atRelease, 0)
 	})
 }
 
+// If a renewal gets no reply, as on a dead connection, the engine sends another beside it, and the lock survives.
 func TestAHungRenewalIsNotWaitedFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &fakeBackend{onRenew: func(ctx context.Context, n int) error {
-			if n == 1 {
-				<-ctx.Done()
-				return ctx.Err()
+		const (
+			firstRenewal = leaseDuration / 3 // when the engine renews a lease
+			resendDelay  = leaseDuration / 8 // how long it waits for a reply before it sends another renewal
+		)
+		f := &fakeBackend{onRenew: func(ctx context.Context, renewal int) error {
+			if renewal == 1 {
+				return neverReply(ctx)
 			}
 			return nil
 		}}
 		start := time.Now()
-		h := acquire(t, f.lock(f.engine(t, nil), "a"))
+		h := acquire(t, f.lock(f.defaultEngine(t), "a"))
 		time.Sleep(2 * leaseDuration)
 		if err := h.Err(); err != nil {
-			t.Errorf("one hung renewal lost the hold: %v", err)
+			t.Errorf("one hung renewal lost the lock: %v", err)
 		}
-		at := f.renewals(start)
-		if at[0] != leaseDuration/3 || at[1] != leaseDuration/3+leaseDuration/8 {
-			t.Errorf("renewals were sent after %v, want the first after %v and another one %v later", at[:2], leaseDuration/3, leaseDuration/8)
-		}
+		sentAfter := f.renewals(start)
+		wantSame(t, "the time of the first renewal", sentAfter[0], firstRenewal)
+		wantSame(t, "the time of the second renewal", sentAfter[1], firstRenewal+resendDelay)
 	})
 }
 
+// While the server is down, renewals are retried, and the lock stays valid for trustedLease: the lease less a safety
+// margin. Then it is lost, with the error of the renewals as the cause.
 func TestFailingRenewalsLoseAtTheDeadlineAndNotBefore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		const (
+			firstRenewal = leaseDuration / 3  // when the engine renews a lease
+			retryDelay   = leaseDuration / 50 // its pause after a failed renewal
+			retries      = int((trustedLease - firstRenewal) / retryDelay)
+		)
 		f := &fakeBackend{onRenew: func(context.Context, int) error { return errDown }}
 		start := time.Now()
-		h := acquire(t, f.lock(f.engine(t, nil), "a"))
-		if got := lostAfter(t, h, start); got != trustedLease {
-			t.Errorf("lost after %v, want %v", got, trustedLease)
-		}
-		if err := h.Err(); !errors.Is(err, errDown) {
-			t.Errorf("Err is %v, want the cause of the last failure in it", err)
-		}
-		if n := len(f.renewals(start)); n < 10 || n > 50 {
-			t.Errorf("%d attempts were made, want them about every %v", n, leaseDuration/50)
-		}
+		h := acquire(t, f.lock(f.defaultEngine(t), "a"))
+		wantSame(t, "the time until the loss", lostAfter(t, h, start), trustedLease)
+		wantError(t, "Err", h.Err(), errDown)
+		wantSame(t, "attempts to renew", len(f.renewals(start)), 1+retries)
 	})
 }
 
+// One renewal succeeds, slowly, in the middle of an outage. The lock then lasts for trustedLease (the lease less a
+// safety margin) from when that renewal was sent: neither from the failed attempts before it, nor from its reply.
 func TestARenewalAfterFailuresCountsFromItsOwnSending(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		const successful = 5 // any attempt but the first
 		var sent time.Time
-		f := &fakeBackend{}
-		f.onRenew = func(ctx context.Context, n int) error {
-			if n != 5 {
+		f := &fakeBackend{onRenew: func(_ context.Context, attempt int) error {
+			if attempt != successful {
 				return errDown
 			}
 			sent = time.Now()
 			time.Sleep(time.Second)
 			return nil
-		}
-		h := acquire(t, f.lock(f.engine(t, nil), "a"))
-		lostAfter(t, h, time.Now())
+		}}
+		h := acquire(t, f.lock(f.defaultEngine(t), "a"))
+		lostAfter(t, h, time.Now()) // This waits for the loss.
 		if got := time.Since(sent); got != trustedLease {
-			t.Errorf("lost %v after the last good renewal was sent, want %v", got, trustedLease)
+			t.Errorf("lost %v after the successful renewal was sent, want %v", got, trustedLease)
 		}
 	})
 }
 
+// The first renewal takes a whole lease, and all others fail, so the lock is lost after trustedLease: the lease less
+// a safety margin. The loss is final. When the slow renewal ends, neither the handle nor the server has the lock.
 func TestALateSuccessDoesNotReviveALostHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		replied := make(chan struct{})
-		f := &fakeBackend{onRenew: func(ctx context.Context, n int) error {
-			if n == 1 {
-				time.Sleep(leaseDuration) // Ignore ctx, as a driver may.
+		f := &fakeBackend{onRenew: func(_ context.Context, renewal int) error {
+			if renewal == 1 {
+				time.Sleep(leaseDuration) // It ignores its context, as a driver may.
 				close(replied)
 				return nil
 			}
 			return errDown
 		}}
 		start := time.Now()
-		h := acquire(t, f.lock(f.engine(t, nil), "a"))
-		if got := lostAfter(t, h, start); got != trustedLease {
-			t.Errorf("lost after %v, want %v", got, trustedLease)
-		}
+		h := acquire(t, f.lock(f.defaultEngine(t), "a"))
+		wantSame(t, "the time until the loss", lostAfter(t, h, start), trustedLease)
+
 		<-replied
 		synctest.Wait()
 		if h.Err() == nil {
-			t.Error("the lost hold is valid again")
+			t.Error("the lost handle is valid again")
 		}
 		if f.held("a") {
 			t.Error("the late renewal keeps a lock that nobody holds")
@@ -147,20 +165,17 @@ func TestALateSuccessDoesNotReviveALostHold(t *testing.T) {
 	})
 }
 
+// If the lock has vanished from the server, as when an operator deletes it, the holder learns of that at its next
+// renewal, and not only at the end of the lease.
 func TestRejectedRenewalLosesTheHoldAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		const firstRenewal = leaseDuration / 3 // when the engine renews a lease
 		f := &fakeBackend{}
 		start := time.Now()
-		h := acquire(t, f.lock(f.engine(t, nil), "a"))
-		f.mu.Lock()
-		delete(f.owners, "a")
-		f.mu.Unlock()
-		if got := lostAfter(t, h, start); got != leaseDuration/3 {
-			t.Errorf("lost after %v, want at the first renewal, %v", got, leaseDuration/3)
-		}
-		if err := h.Release(t.Context()); !errors.Is(err, core.ErrLost) {
-			t.Errorf("Release of a lost hold: %v, want ErrLost", err)
-		}
+		h := acquire(t, f.lock(f.defaultEngine(t), "a"))
+		f.deleteOnServer("a")
+		wantSame(t, "the time until the loss", lostAfter(t, h, start), firstRenewal)
+		wantError(t, "Release after the loss", h.Release(t.Context()), core.ErrLost)
 	})
 }
 
@@ -171,192 +186,238 @@ func (s *skewedClock) clock() lease.Clock {
 	return lease.Clock{Now: time.Now, Wall: func() time.Time { return time.Now().Add(time.Duration(s.by.Load())) }}
 }
 
+// defaultEngineOn returns an engine on f that reads this clock.
+func (s *skewedClock) defaultEngineOn(t *testing.T, f *fakeBackend) *Engine {
+	t.Helper()
+	return f.engineAt(t, s.clock(), nil)
+}
+
+// shiftWallClock puts the wall clock ahead of the monotonic clock by d, or behind it if d is negative.
+func (s *skewedClock) shiftWallClock(d time.Duration) { s.by.Store(int64(d)) }
+
+// While a machine is suspended its monotonic clock stops, so on waking only the wall clock shows that a lease has run
+// out. The very first call of Err then reports the loss, without waiting for a timer.
 func TestAJumpOfTheWallClockAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var s skewedClock
+		var clock skewedClock
 		f := &fakeBackend{}
-		h := acquire(t, f.lock(f.engineAt(t, s.clock(), nil), "a"))
-		other := acquire(t, f.lock(f.engine(t, nil), "b"))
-		// The machine was suspended for an hour, which the monotonic clock did not count.
-		s.by.Store(int64(time.Hour))
-		if err := h.Err(); !errors.Is(err, core.ErrLost) {
-			t.Errorf("the first Err after a suspend is %v, want ErrLost", err)
-		}
-		select {
-		case <-h.Done():
-		default:
-			t.Error("Done is open after Err has reported the loss")
-		}
-		if err := other.Err(); err != nil {
-			t.Errorf("a provider whose clock did not jump: %v", err)
-		}
+		suspended := acquire(t, f.lock(clock.defaultEngineOn(t, f), "a"))
+		onOtherMachine := acquire(t, f.lock(f.defaultEngine(t), "b"))
+
+		clock.shiftWallClock(time.Hour) // far longer than the lease
+		wantError(t, "the first Err after the suspend", suspended.Err(), core.ErrLost)
+		wantSame(t, "Done is closed after that Err", doneIsClosed(suspended), true)
+		wantSame(t, "Err on a machine whose clock did not jump", onOtherMachine.Err(), nil)
 	})
 }
 
+// After a suspend of the machine, only the wall clock shows that leases have run out. A program that only waits on
+// Done learns of the loss of each lock, at the latest when the next renewal is due.
 func TestSchedulerDetectsAClockJump(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var s skewedClock
+		const firstRenewal = leaseDuration / 3 // when the engine renews a lease
+		var clock skewedClock
 		f := &fakeBackend{}
-		e := f.engineAt(t, s.clock(), nil)
+		e := clock.defaultEngineOn(t, f)
 		start := time.Now()
-		h, other := acquire(t, f.lock(e, "a")), acquire(t, f.lock(e, "b"))
-		s.by.Store(int64(time.Hour))
-		if got := lostAfter(t, h, start); got > leaseDuration/3 {
-			t.Errorf("the loss after a clock jump was reported after %v, want at the next renewal", got)
+		handles := []core.Handle{acquire(t, f.lock(e, "a")), acquire(t, f.lock(e, "b"))}
+
+		clock.shiftWallClock(time.Hour) // far longer than the lease
+		for _, h := range handles {
+			if got := lostAfter(t, h, start); got > firstRenewal {
+				t.Errorf("the loss of %s was reported after %v, want at most %v", h.Name(), got, firstRenewal)
+			}
 		}
-		lostAfter(t, other, start)
 	})
 }
 
+// Setting the wall clock back does not lengthen a lease. If renewals fail, the lock is still lost after trustedLease
+// (the lease less a safety margin) by the monotonic clock.
 func TestAJumpOfTheWallClockBackChangesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var s skewedClock
+		var clock skewedClock
 		f := &fakeBackend{onRenew: func(context.Context, int) error { return errDown }}
 		start := time.Now()
-		h := acquire(t, f.lock(f.engineAt(t, s.clock(), nil), "a"))
-		s.by.Store(-int64(time.Hour))
-		if got := lostAfter(t, h, start); got != trustedLease {
-			t.Errorf("lost after %v, want %v by the monotonic clock", got, trustedLease)
-		}
+		h := acquire(t, f.lock(clock.defaultEngineOn(t, f), "a"))
+		clock.shiftWallClock(-time.Hour)
+		wantSame(t, "the time until the loss", lostAfter(t, h, start), trustedLease)
 	})
 }
 
+// Locks that were acquired at the same time are renewed together, in one call of the backend, however many they are.
 func TestNightlyTenThousandLeasesShareOneBatch(t *testing.T) {
 	locktest.Nightly(t)
 	synctest.Test(t, func(t *testing.T) {
-		const n = 10_000
+		const locks = 10_000
 		f := &fakeBackend{}
-		e := f.engine(t, nil)
+		e := f.defaultEngine(t)
 		start := time.Now()
-		handles := make([]core.Handle, n)
+		handles := make([]core.Handle, locks)
 		for i := range handles {
 			handles[i] = acquire(t, f.lock(e, strconv.Itoa(i)))
 		}
+
 		time.Sleep(leaseDuration)
 		f.mu.Lock()
-		rounds := slices.Clone(f.renewed)
+		calls := slices.Clone(f.renewed)
 		f.mu.Unlock()
-		for i, r := range rounds {
-			if r.batch != n {
-				t.Errorf("round %d carried %d leases, want all %d in one", i, r.batch, n)
+		for i, call := range calls {
+			if call.batch != locks {
+				t.Errorf("call %d renewed %d leases, want all %d", i, call.batch, locks)
 			}
 		}
-		if len(rounds) != 2 && len(rounds) != 3 {
-			t.Errorf("%d rounds in one lease duration", len(rounds))
+		// A renewal is due after each third of the lease, so the third one comes just as the sleep ends.
+		if len(calls) != 2 && len(calls) != 3 {
+			t.Errorf("%d calls in one lease, want 2 or 3", len(calls))
 		}
-		time.Sleep(10 * leaseDuration)
+
+		// The renewals keep all locks alive.
+		const furtherLeases = 10
+		time.Sleep(furtherLeases * leaseDuration)
 		for i, h := range handles {
 			if err := h.Err(); err != nil {
-				t.Fatalf("lease %d: %v", i, err)
+				t.Fatalf("lock %d: %v", i, err)
 			}
 		}
-		if since := time.Since(start); since != 11*leaseDuration {
-			t.Errorf("virtual time is off: %v", since)
-		}
+		wantSame(t, "the virtual time of the test", time.Since(start), (1+furtherLeases)*leaseDuration)
 	})
 }
 
+// With MaxHold, a lock is lost after exactly that time although its renewals succeed. The error names the limit, and
+// the lock is released at the server.
 func TestMaxHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		const maxHold = leaseDuration * 5 / 2 // needs renewals, and ends between two of them
 		f := &fakeBackend{}
+		e := f.engine(t, func(c *Config) { c.MaxHold = maxHold })
 		start := time.Now()
-		h := acquire(t, f.lock(f.engine(t, func(c *Config) { c.MaxHold = 25 * time.Second }), "a"))
-		if got := lostAfter(t, h, start); got != 25*time.Second {
-			t.Errorf("lost after %v, want 25s", got)
-		}
-		if err := h.Err(); !strings.Contains(err.Error(), "25s") {
-			t.Errorf("Err is %v, want it to mention MaxHold", err)
+		h := acquire(t, f.lock(e, "a"))
+		wantSame(t, "the time until the loss", lostAfter(t, h, start), maxHold)
+		if err := h.Err(); !strings.Contains(err.Error(), maxHold.String()) {
+			t.Errorf("Err is %v, want it to mention %v", err, maxHold)
 		}
 		synctest.Wait()
-		if f.held("a") {
-			t.Error("the server keeps the lock")
-		}
+		wantSame(t, "held at the server", f.held("a"), false)
 	})
 }
 
+// The client relies on a lease for trustedLease from its request. If an overloaded server takes that long to grant
+// the lock, the grant is useless: TryAcquire fails with ErrUnavailable, and releases it.
 func TestLateGrantIsRejectedAndReleased(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var slow atomic.Int64
-		slow.Store(int64(trustedLease))
-		f := &fakeBackend{onClaim: func(context.Context) error { time.Sleep(time.Duration(slow.Load())); return nil }}
-		l := f.lock(f.engine(t, nil), "a")
-		_, err := l.TryAcquire(t.Context())
+		f := &fakeBackend{onClaim: succeedAfter(trustedLease)}
+		_, err := f.lock(f.defaultEngine(t), "a").TryAcquire(t.Context())
 		if !errors.Is(err, core.ErrUnavailable) || errors.Is(err, core.ErrNotAcquired) {
-			t.Errorf("TryAcquire: %v, want ErrUnavailable", err)
+			t.Errorf("TryAcquire: %v, want ErrUnavailable and not ErrNotAcquired", err)
 		}
 		synctest.Wait()
 		if f.held("a") {
 			t.Error("the late grant was not released")
 		}
-		// A wait continues until a grant arrives in time.
-		time.AfterFunc(5*trustedLease/2, func() { slow.Store(int64(trustedLease - 1)) })
-		start := time.Now()
-		h := acquire(t, l)
-		if took := time.Since(start); took < 3*trustedLease || took > 5*trustedLease {
-			t.Errorf("Acquire took %v", took)
-		}
-		h.Release(t.Context())
 	})
 }
 
+// The client relies on a lease for trustedLease from its request. If an overloaded server takes that long to grant
+// the lock, Acquire asks again, until a grant arrives in time.
+func TestAcquireAsksAgainAfterALateGrant(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const lateGrants = 3
+		requests := 0
+		f := &fakeBackend{onClaim: func(context.Context) error {
+			requests++
+			if requests <= lateGrants {
+				time.Sleep(trustedLease)
+			} else {
+				time.Sleep(trustedLease - time.Nanosecond) // just in time
+			}
+			return nil
+		}}
+		start := time.Now()
+		h := acquire(t, f.lock(f.defaultEngine(t), "a"))
+		defer h.Release(t.Context())
+
+		wantSame(t, "requests", requests, lateGrants+1)
+		const inRequests = (lateGrants+1)*trustedLease - time.Nanosecond
+		const most = inRequests + lateGrants*time.Second // The engine pauses for at most a second after each late grant.
+		if took := time.Since(start); took < inRequests || took > most {
+			t.Errorf("Acquire took %v, want %v to %v", took, inRequests, most)
+		}
+	})
+}
+
+// A slow renewal that is overtaken by the release neither brings the lock back nor turns the release into a loss.
 func TestAReleaseDuringARenewalIsFinal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &fakeBackend{onRenew: func(context.Context, int) error { time.Sleep(time.Second); return nil }}
-		h := acquire(t, f.lock(f.engine(t, nil), "a"))
-		time.Sleep(leaseDuration/3 + time.Second/2) // The renewal is in flight.
+		const (
+			firstRenewal = leaseDuration / 3 // when the engine renews a lease
+			renewalTakes = time.Second
+		)
+		f := &fakeBackend{onRenew: func(context.Context, int) error {
+			time.Sleep(renewalTakes)
+			return nil
+		}}
+		h := acquire(t, f.lock(f.defaultEngine(t), "a"))
+		time.Sleep(firstRenewal + renewalTakes/2) // The renewal is in flight.
 		if err := h.Release(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+
 		time.Sleep(leaseDuration)
 		if f.held("a") {
 			t.Error("a renewal brought a released lock back")
 		}
-		if err := h.Err(); !errors.Is(err, core.ErrReleased) {
-			t.Errorf("Err is %v", err)
-		}
+		wantError(t, "Err", h.Err(), core.ErrReleased)
 	})
 }
 
+// No renewal is sent for a lock that was released, or whose loss the backend has reported.
 func TestEndedHoldsAreNotRenewed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{}
-		e := f.engine(t, nil)
+		e := f.defaultEngine(t)
+		start := time.Now()
 		lost := acquire(t, f.lock(e, "lost"))
-		reportLoss := f.owners["lost"].lost
+		reportLoss := f.owners["lost"].lost // the callback that the engine has given to the backend
 		released := acquire(t, f.lock(e, "released"))
 		reportLoss(errDown)
 		<-lost.Done()
 		released.Release(t.Context())
+
 		time.Sleep(10 * leaseDuration)
-		if at := f.renewals(time.Now()); len(at) != 0 {
-			t.Errorf("%d renewals were sent", len(at))
+		if at := f.renewals(start); len(at) != 0 {
+			t.Errorf("renewals were sent after %v, want none", at)
 		}
 	})
 }
 
+// If the lease ran out while the machine was suspended, which only the wall clock shows, Release returns ErrLost.
+// So the program learns that its work was not protected.
 func TestReleaseAfterAClockJumpIsALoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var s skewedClock
+		var clock skewedClock
 		f := &fakeBackend{}
-		h := acquire(t, f.lock(f.engineAt(t, s.clock(), nil), "a"))
-		s.by.Store(int64(time.Hour))
-		if err := h.Release(t.Context()); !errors.Is(err, core.ErrLost) {
-			t.Errorf("Release: %v, want ErrLost: the lease expired while the machine was suspended", err)
-		}
+		h := acquire(t, f.lock(clock.defaultEngineOn(t, f), "a"))
+		clock.shiftWallClock(time.Hour) // far longer than the lease
+		wantError(t, "Release", h.Release(t.Context()), core.ErrLost)
 	})
 }
 
+// Two locks that were acquired a moment apart are renewed in one call of the backend.
 func TestLeasesThatAreDueCloseTogetherShareARenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		const gap = 20 * time.Millisecond // The engine sends a renewal up to 50 ms early, to batch it with another.
 		f := &fakeBackend{}
-		e := f.engine(t, nil)
-		defer acquire(t, f.lock(e, "a")).Release(t.Context())
-		time.Sleep(20 * time.Millisecond)
-		defer acquire(t, f.lock(e, "b")).Release(t.Context())
+		e := f.defaultEngine(t)
 		start := time.Now()
-		time.Sleep(leaseDuration / 2)
+		a := acquire(t, f.lock(e, "a"))
+		defer a.Release(t.Context())
+		time.Sleep(gap)
+		b := acquire(t, f.lock(e, "b"))
+		defer b.Release(t.Context())
+
+		time.Sleep(leaseDuration / 2) // Each lock is due once in this time, after a third of its lease.
 		if at := f.renewals(start); len(at) != 1 {
-			t.Errorf("renewals were sent at %v, want one for both leases", at)
+			t.Errorf("renewals were sent after %v, want one for both locks", at)
 		}
 	})
 }

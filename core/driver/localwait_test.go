@@ -16,31 +16,34 @@ type passedDeadline struct{ context.Context }
 
 func (passedDeadline) Deadline() (time.Time, bool) { return time.Now().Add(-time.Second), true }
 
+// A context counts as expired if it has ended, or if its deadline has passed and its timer has not fired yet.
 func TestExpired(t *testing.T) {
 	cancelled, cancel := context.WithCancel(t.Context())
 	cancel()
-	if !expired(cancelled) || !expired(passedDeadline{t.Context()}) || expired(t.Context()) {
-		t.Error("a context is expired if it has ended or its deadline has passed, and only then")
-	}
+	wantSame(t, "a cancelled context is expired", expired(cancelled), true)
+	wantSame(t, "a context past its deadline is expired", expired(passedDeadline{t.Context()}), true)
+	wantSame(t, "a live context is expired", expired(t.Context()), false)
 }
 
-// An earlier wait for a holder does not hide an error that the backend returns in time.
+// An Acquire waits behind a holder in its own process. If the backend then fails its request, it returns that
+// error, which the earlier wait for the holder must not hide.
 func TestBackendErrorAfterAWaitInTheLocalQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{}
-		l := f.lock(f.engine(t, nil), "a")
-		h := acquire(t, l)
-		waits := startAcquire(t.Context(), l)
+		l := f.lock(f.defaultEngine(t), "a")
+		holder := acquire(t, l)
+		waiter := startAcquire(t.Context(), l)
 		time.Sleep(time.Second)
-		f.onClaim = func(context.Context) error { return errUnreachable }
-		h.Release(t.Context())
-		if err := <-waits; !errors.Is(err, errDown) {
-			t.Errorf("Acquire returned %v, want the backend's error", err)
-		}
+
+		// The error lacks the mark of MayPass, so the engine does not retry it.
+		f.onClaim = func(context.Context) error { return errUnreachable } // It wraps errDown.
+		holder.Release(t.Context())
+		wantError(t, "the waiting Acquire", <-waiter, errDown)
 	})
 }
 
-// AcquireAll learns of an outage that began while its acquire was in the local queue.
+// Of the waiters in one process only the first asks the server. The others still learn of an outage that begins
+// while they wait, through the callback that core.AcquireAll puts into the context under the key EventWaiting.
 func TestOutageIsReportedFromTheLocalQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var down atomic.Bool
@@ -50,28 +53,30 @@ func TestOutageIsReportedFromTheLocalQueue(t *testing.T) {
 			}
 			return nil
 		}}
-		defer acquire(t, f.lock(f.engine(t, nil), "a")).Release(t.Context())
-		l := f.lock(f.engine(t, nil), "a")
-		first, cancel := context.WithCancel(t.Context())
+		otherProcess := f.defaultEngine(t)
+		holder := acquire(t, f.lock(otherProcess, "a"))
+		defer holder.Release(t.Context())
+
+		l := f.lock(f.defaultEngine(t), "a")
+		startAcquire(t.Context(), l) // the first waiter
+		var lastReason error
+		ctx := context.WithValue(t.Context(), core.EventWaiting, func(reason error) { lastReason = reason })
+		ctx, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
-		startAcquire(first, l)
-		var last error
-		second, stop := context.WithTimeout(context.WithValue(first, core.EventWaiting, func(err error) { last = err }), time.Minute)
-		defer stop()
-		waits := startAcquire(second, l)
+		second := startAcquire(ctx, l)
+
 		down.Store(true)
-		<-waits
-		if !errors.Is(last, core.ErrUnavailable) {
-			t.Errorf("the last reported reason is %v, want the outage", last)
-		}
+		<-second // It gives up after its minute.
+		wantError(t, "the last reason that the second waiter reported", lastReason, core.ErrUnavailable)
 	})
 }
 
-// A waiter in the local queue does not wait for the releases of Close.
+// An Acquire waits behind a holder in its own process, whose slow release is in flight. Close waits for that
+// release, but ends the Acquire at once.
 func TestCloseEndsALocalWaitAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{onRelease: func(ctx context.Context) error { return Sleep(ctx, time.Second) }}
-		e := f.engine(t, nil)
+		e := f.defaultEngine(t)
 		h := acquire(t, f.lock(e, "a"))
 		waits := startAcquire(t.Context(), f.lock(e, "a"))
 		go h.Release(t.Context())
