@@ -96,7 +96,7 @@ func TestHoldForPausesLongerByItsTime(t *testing.T) {
 		primary := &fakePrimary{server: "a"} // No client has seen this server yet, so it counts as a new primary.
 		e := primary.open(t)                 // an engine with the option Failover, whose pause is testPause
 		claimer := primary.fixedTime(0)      // Its leases begin with their request.
-		l := e.NewRef(nil /* provider */, nil /* closeProvider */).NewLock("a", claimer)
+		l := e.newRefWithoutClose().NewLock("a", claimer)
 		start := time.Now()
 		wantSame(t, "the error of HoldFor", core.HoldFor(t.Context(), l, holdTime), nil)
 		wantSame(t, "the wait", time.Since(start), testPause+holdTime)

@@ -1,7 +1,6 @@
 package driver
 
 import (
-	"context"
 	"errors"
 	"testing"
 	"testing/synctest"
@@ -18,34 +17,40 @@ type keyedClaimer struct {
 
 func (k keyedClaimer) Key() (string, bool) { return k.key, k.key != "" }
 
+// A lock's Identity tells whether two Lock values are the same lock. It consists of the backend, the provider, the
+// kind and the name. A backend's own key, such as a number that several names map to, replaces the kind and the name.
 func TestIdentity(t *testing.T) {
 	f := &fakeBackend{}
-	e := f.engine(t, nil)
-	usual := core.Identity{Backend: "fake", Kind: core.KindLock, Name: "a", Provider: e}
+	e := f.defaultEngine(t)
+	plain := fakeClaimer{f, "a"}
+	byName := core.Identity{Backend: "fake", Kind: core.KindLock, Name: "a", Provider: e}
+	byKey := core.Identity{Backend: "fake", Name: "42", Provider: e}
 	for name, c := range map[string]struct {
 		claimer Claimer
 		want    core.Identity
 	}{
-		"no key":                  {fakeClaimer{f, "a"}, usual},
-		"a claimer without a key": {keyedClaimer{fakeClaimer{f, "a"}, ""}, usual},
-		"a claimer with a key":    {keyedClaimer{fakeClaimer{f, "a"}, "42"}, core.Identity{Backend: "fake", Name: "42", Provider: e}},
+		"a backend without keys": {claimer: plain, want: byName},
+		"a lock without a key":   {claimer: keyedClaimer{fakeClaimer: plain, key: ""}, want: byName},
+		"a lock with a key":      {claimer: keyedClaimer{fakeClaimer: plain, key: "42"}, want: byKey},
 	} {
 		if got := e.NewLock("a", c.claimer).(core.Identified).Identity(); got != c.want {
-			t.Errorf("%s: %+v, want %+v", name, got, c.want)
+			t.Errorf("%s: the identity is %+v, want %+v", name, got, c.want)
 		}
 	}
 }
 
+// A standalone engine belongs to no provider. Its locks have none in their Identity, so that they count as the same
+// locks as those of the backend's other standalone engines.
 func TestStandaloneIdentityHasNoProvider(t *testing.T) {
 	f := &fakeBackend{}
 	e := f.engine(t, func(c *Config) { c.Standalone = true })
 	if id := f.lock(e, "a").(core.Identified).Identity(); id.Provider != nil {
-		t.Errorf("the identity is %+v", id)
+		t.Errorf("the identity is %+v, want no provider", id)
 	}
 }
 
-// The claimer of the following tests grants every claim, so only the local queue excludes.
-
+// Within one process, readers share a reader-writer lock and keep a writer out. The backend of this test grants
+// everything, so only the engine's own queue can refuse the writer.
 func TestLocalQueueAdmitsReadersTogether(t *testing.T) {
 	e, err := New(Config{Backend: "test"})
 	if err != nil {
@@ -53,96 +58,102 @@ func TestLocalQueueAdmitsReadersTogether(t *testing.T) {
 	}
 	defer e.Close()
 	l := e.NewRWLock("a", new(nopClaimer), new(nopClaimer))
-	for range 2 {
+	for _, reader := range []string{"first", "second"} {
 		h, err := l.TryAcquireRead(t.Context())
 		if err != nil {
-			t.Fatalf("a reader beside a reader: %v", err)
+			t.Fatalf("the %s reader: %v", reader, err)
 		}
 		defer h.Release(t.Context())
 	}
-	if _, err := l.TryAcquireWrite(t.Context()); err == nil {
-		t.Error("a writer came in beside the readers")
-	}
+	_, err = l.TryAcquireWrite(t.Context())
+	wantError(t, "a writer beside the readers", err, core.ErrNotAcquired)
 }
 
+// Within one process, a semaphore has as many holders as its limit, and no more. The backend of this test grants
+// everything, so only the engine's own queue can refuse a permit.
 func TestLocalQueueAdmitsPermitsUpToTheLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		const limit = 3
 		e, err := New(Config{Backend: "test"})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer e.Close()
-		s := e.NewSemaphore("a", 3, new(nopClaimer))
-		if s.Limit() != 3 {
-			t.Errorf("the limit is %d", s.Limit())
-		}
-		for i := range 3 {
+		s := e.NewSemaphore("a", limit, new(nopClaimer))
+		wantSame(t, "Limit", s.Limit(), limit)
+		for i := range limit {
 			h, err := s.TryAcquire(t.Context())
 			if err != nil {
 				t.Fatalf("permit %d: %v", i, err)
 			}
 			defer h.Release(t.Context())
 		}
-		if _, err := s.TryAcquire(t.Context()); err == nil {
-			t.Error("there is a fourth permit")
-		}
+		_, err = s.TryAcquire(t.Context())
+		wantError(t, "a permit beyond the limit", err, core.ErrNotAcquired)
 	})
 }
 
-// A rejectingClaimer rejects every other lease duration.
+// A rejectingClaimer returns errDown whenever it is asked for a lease other than the provider's.
 type rejectingClaimer struct{ fakeClaimer }
 
 func (rejectingClaimer) WithLease(time.Duration) (Claimer, error) { return nil, errDown }
 
-// The claimer is asked only for a lease duration that the engine allows and that differs from
-// the provider's.
+// core.WithTerms gives one lock its own lease or MaxHold. The engine rejects invalid terms itself, and asks the
+// backend only about a lease that differs from the provider's, which is leaseDuration here.
 func TestTermsAreCheckedByEngineThenClaimer(t *testing.T) {
 	for _, c := range []struct {
-		terms            core.Terms
-		plain, rejecting error
+		terms         core.Terms
+		wantPlain     error // from a backend that has one lease for all locks
+		wantRejecting error // from a backend that returns errDown whenever it is asked
 	}{
-		{core.Terms{Lease: leaseDuration}, nil, nil},
-		{core.Terms{MaxHold: time.Hour}, nil, nil},
-		{core.Terms{Lease: MinLease}, errors.ErrUnsupported, errDown},
-		{core.Terms{Lease: MinLease - 1}, core.ErrInvalid, core.ErrInvalid},
+		{terms: core.Terms{Lease: leaseDuration}, wantPlain: nil, wantRejecting: nil},
+		{terms: core.Terms{MaxHold: time.Hour}, wantPlain: nil, wantRejecting: nil},
+		{terms: core.Terms{Lease: MinLease}, wantPlain: errors.ErrUnsupported, wantRejecting: errDown},
+		{terms: core.Terms{Lease: MinLease - time.Nanosecond}, wantPlain: core.ErrInvalid, wantRejecting: core.ErrInvalid},
 	} {
 		f := &fakeBackend{}
-		e := f.engine(t, nil)
-		for l, want := range map[core.Lock]error{f.lock(e, "plain"): c.plain, e.NewLock("rejecting", rejectingClaimer{fakeClaimer{f, "rejecting"}}): c.rejecting} {
+		e := f.defaultEngine(t)
+		check := func(l core.Lock, want error) {
 			if _, err := core.WithTerms(l, c.terms).TryAcquire(t.Context()); !errors.Is(err, want) {
 				t.Errorf("%s with %+v: %v, want %v", l.Name(), c.terms, err, want)
 			}
 		}
+		check(f.lock(e, "plain"), c.wantPlain)
+		check(e.NewLock("rejecting", rejectingClaimer{fakeClaimer{f, "rejecting"}}), c.wantRejecting)
 	}
 }
 
-// A gatedClaimer implements Gated.
+// A gatedClaimer implements Gated. The fake backend stores its gate under the name "gate".
 type gatedClaimer struct{ fakeClaimer }
 
 func (c gatedClaimer) Gate() Claimer { return fakeClaimer{c.fakeBackend, "gate"} }
 
-// A gate, a permit and a lock of one name are held side by side, and the gate is not listed.
+// A semaphore's gate is an internal lock that a waiter holds so that later callers cannot overtake it. The gate uses
+// up no permit, does not conflict with a lock of the same name, and is not listed in Activity.
 func TestAGateIsNoPermit(t *testing.T) {
+	const limit = 1
 	f := &fakeBackend{}
-	e := f.engine(t, nil)
-	s := e.NewSemaphore("a", 1, gatedClaimer{fakeClaimer{f, "permit"}})
-	for _, l := range []core.Lock{s.(core.Gated).Gate(), s, f.lock(e, "a")} {
+	e := f.defaultEngine(t)
+	semaphore := e.NewSemaphore("a", limit, gatedClaimer{fakeClaimer{f, "permit"}})
+	gate := semaphore.(core.Gated).Gate()
+	for _, l := range []core.Lock{gate, semaphore, f.lock(e, "a")} {
 		h, err := l.TryAcquire(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { _ = h.Release(context.Background()) })
+		defer h.Release(t.Context())
 	}
 	if holds := e.Activity().Holds; len(holds) != 2 {
-		t.Errorf("the holds are %+v, want the permit and the lock", holds)
+		t.Errorf("the holds are %+v, want two: the permit and the lock", holds)
 	}
 }
 
-// A termedClaimer returns a claimer of the object "other" for other lease durations.
+// A termedClaimer shows whether it was asked for a lease other than the provider's: it then takes the lock under the
+// name "own lease" in the fake backend.
 type termedClaimer struct{ fakeClaimer }
 
 func (c termedClaimer) WithLease(time.Duration) (Claimer, error) {
-	return fakeClaimer{c.fakeBackend, "other"}, nil
+	return fakeClaimer{c.fakeBackend, "own lease"}, nil
 }
 
 // A termedGatedClaimer has a termedClaimer as its gate.
@@ -151,25 +162,31 @@ type termedGatedClaimer struct{ fakeClaimer }
 func (c termedGatedClaimer) WithLease(time.Duration) (Claimer, error) { return c, nil }
 func (c termedGatedClaimer) Gate() Claimer                            { return termedClaimer(c) }
 
+// If core.WithTerms gives a semaphore its own lease, its gate (the internal lock by which a waiter keeps its place)
+// gets that lease too. The fake backend shows this by storing the gate under the name "own lease".
 func TestAGateHasTheLeaseOfItsSemaphore(t *testing.T) {
+	const limit = 1
 	f := &fakeBackend{}
-	s := f.engine(t, nil).NewSemaphore("a", 1, termedGatedClaimer{fakeClaimer{f, "a"}})
-	h := acquire(t, core.WithTerms(s, core.Terms{Lease: 2 * leaseDuration}).(core.Gated).Gate())
-	if !f.held("other") {
-		t.Error("the gate has the lease of its provider")
+	semaphore := f.defaultEngine(t).NewSemaphore("a", limit, termedGatedClaimer{fakeClaimer{f, "a"}})
+	withOwnLease := core.WithTerms(semaphore, core.Terms{Lease: 2 * leaseDuration})
+	h := acquire(t, withOwnLease.(core.Gated).Gate())
+	defer h.Release(t.Context())
+	if !f.held("own lease") {
+		t.Error("the gate has the lease of the provider, want that of its semaphore")
 	}
-	_ = h.Release(t.Context())
 }
 
+// If core.WithTerms gives a lock its own lease, TryAcquire uses that lease. The fake backend shows this by storing
+// the lock under the name "own lease".
 func TestATryHasTheLeaseOfItsLock(t *testing.T) {
 	f := &fakeBackend{}
-	l := core.WithTerms(f.engine(t, nil).NewLock("a", termedClaimer{fakeClaimer{f, "a"}}), core.Terms{Lease: 2 * leaseDuration})
-	h, err := l.TryAcquire(t.Context())
+	l := f.defaultEngine(t).NewLock("a", termedClaimer{fakeClaimer{f, "a"}})
+	h, err := core.WithTerms(l, core.Terms{Lease: 2 * leaseDuration}).TryAcquire(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer h.Release(t.Context())
-	if !f.held("other") {
-		t.Error("the claimer with the provider's lease duration was used")
+	if !f.held("own lease") {
+		t.Error("TryAcquire used the lease of the provider, want that of the lock")
 	}
 }

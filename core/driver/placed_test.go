@@ -3,6 +3,7 @@ package driver
 import (
 	"context"
 	"slices"
+	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -19,6 +20,7 @@ type placedClaim struct {
 
 func (c placedClaim) Server() any { return c.server }
 
+// A placedClaimer grants claims that say which server has them.
 type placedClaimer struct {
 	fakeClaimer
 	server string
@@ -55,33 +57,35 @@ func (r *placedRenewer) Renew(ctx context.Context, claims []Claim) []error {
 	return r.fakeBackend.Renew(ctx, inner)
 }
 
-// Claims on different servers are not renewed in one call, so that an unresponsive server ends
-// no hold on another server.
+// A backend may spread its locks over several servers, as a cluster does. Each call to renew is for one server only,
+// so that a server which does not reply costs no lock on another.
 func TestEachServerIsRenewedSeparately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		const locksPerServer = 40
 		f := &fakeBackend{}
-		r := &placedRenewer{fakeBackend: f}
-		e := f.engine(t, func(c *Config) { c.Renewer = r })
-		hold := func(name, server string) core.Handle {
-			return acquire(t, e.NewLock(name, placedClaimer{fakeClaimer{f, name}, server}))
+		renewer := &placedRenewer{fakeBackend: f} // It hangs in each call that includes the server "silent".
+		e := f.engine(t, func(c *Config) { c.Renewer = renewer })
+		handles := map[string][]core.Handle{} // by server
+		for i := range locksPerServer {
+			for _, server := range []string{"silent", "a", "b"} {
+				name := server + strconv.Itoa(i)
+				l := e.NewLock(name, placedClaimer{fakeClaimer{f, name}, server})
+				handles[server] = append(handles[server], acquire(t, l))
+			}
+			time.Sleep(leaseDuration / 100) // So the renewals are due at many different times.
 		}
-		var handles []core.Handle
-		for i := range 40 {
-			hold("silent"+string(rune('0'+i)), "silent")
-			handles = append(handles, hold("a"+string(rune('0'+i)), "a"), hold("b"+string(rune('0'+i)), "b"))
-			time.Sleep(leaseDuration / 100)
-		}
+
 		time.Sleep(2 * leaseDuration)
-		for _, h := range handles {
+		for _, h := range slices.Concat(handles["a"], handles["b"]) {
 			if err := h.Err(); err != nil {
-				t.Fatalf("a hold on a server that replies: %v", err)
+				t.Fatalf("a lock on a server that replies was lost: %v", err)
 			}
 		}
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		for _, servers := range r.calls {
-			if len(slices.Compact(servers)) != 1 {
-				t.Fatalf("a call was for %v", servers)
+		renewer.mu.Lock()
+		defer renewer.mu.Unlock()
+		for _, servers := range renewer.calls {
+			if distinct := slices.Compact(servers); len(distinct) != 1 {
+				t.Fatalf("one call was for the servers %v, want a single server", distinct)
 			}
 		}
 	})

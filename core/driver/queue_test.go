@@ -3,6 +3,7 @@ package driver
 import (
 	"context"
 	"errors"
+	"runtime"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,116 +11,138 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
+// If the backend fails a request with an error that is not transient, TryAcquire and Acquire return that error. They
+// also give up their place in the process's own queue, so that a later acquire is not blocked.
 func TestFailedClaimReturnsItsErrorAndLeavesTheLocalQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{onClaim: func(context.Context) error { return errDown }}
-		e := f.engine(t, nil)
-		for _, acquire := range []func(context.Context) (core.Handle, error){f.lock(e, "a").TryAcquire, f.lock(e, "a").Acquire} {
-			if _, err := acquire(t.Context()); !errors.Is(err, errDown) || errors.Is(err, core.ErrClosed) {
-				t.Errorf("%v, want the backend's error", err)
-			}
+		l := f.lock(f.defaultEngine(t), "a")
+		if _, err := l.TryAcquire(t.Context()); !errors.Is(err, errDown) || errors.Is(err, core.ErrClosed) {
+			t.Errorf("TryAcquire: %v, want the backend's error", err)
 		}
-		f.onClaim = nil
-		acquire(t, f.lock(e, "a"))
+		if _, err := l.Acquire(t.Context()); !errors.Is(err, errDown) || errors.Is(err, core.ErrClosed) {
+			t.Errorf("Acquire: %v, want the backend's error", err)
+		}
+
+		f.onClaim = nil // The backend works again.
+		acquire(t, l).Release(t.Context())
 	})
 }
 
+// TryAcquire of a held lock returns ErrNotAcquired without any delay, whoever holds the lock or waits for it. Two
+// engines on one backend stand for two processes.
 func TestTryAcquireReturnsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{}
-		ours, theirs := f.engine(t, nil), f.engine(t, nil)
-		refused := func(what string, e *Engine) {
+		ours := f.lock(f.defaultEngine(t), "a")
+		theirs := f.lock(f.defaultEngine(t), "a")
+		wantRefusedAtOnce := func(where string, l core.Lock) {
 			t.Helper()
 			start := time.Now()
-			if _, err := f.lock(e, "a").TryAcquire(t.Context()); !errors.Is(err, core.ErrNotAcquired) || time.Since(start) != 0 {
-				t.Errorf("%s: TryAcquire returned %v after %v, want ErrNotAcquired at once", what, err, time.Since(start))
+			if _, err := l.TryAcquire(t.Context()); !errors.Is(err, core.ErrNotAcquired) || time.Since(start) != 0 {
+				t.Errorf("%s: TryAcquire returned %v after %v, want ErrNotAcquired at once", where, err, time.Since(start))
 			}
 		}
-		h := acquire(t, f.lock(ours, "a"))
-		refused("held by this process", ours)
-		refused("held by another process", theirs)
+		h := acquire(t, ours)
+		wantRefusedAtOnce("in the holder's process", ours)
+		wantRefusedAtOnce("in another process", theirs)
+
 		ctx, cancel := context.WithCancel(t.Context())
-		waited := make(chan error)
-		go func() {
-			_, err := f.lock(theirs, "a").Acquire(ctx)
-			waited <- err
-		}()
-		synctest.Wait()
-		refused("somebody of this process waits at the server", theirs)
+		waiter := startAcquire(ctx, theirs)
+		wantRefusedAtOnce("in a process that has a waiter", theirs)
 		cancel()
-		if err := <-waited; !errors.Is(err, core.ErrNotAcquired) || !errors.Is(err, context.Canceled) {
-			t.Errorf("the cancelled wait: %v", err)
+		if err := <-waiter; !errors.Is(err, core.ErrNotAcquired) || !errors.Is(err, context.Canceled) {
+			t.Errorf("the cancelled wait: %v, want ErrNotAcquired and Canceled", err)
 		}
+
+		// The failed calls have left nothing behind that blocks an acquire.
 		h.Release(t.Context())
-		acquire(t, f.lock(theirs, "a"))
+		acquire(t, theirs).Release(t.Context())
 	})
 }
 
+// A waiter may be cancelled just after a release in its own process has made it the next in line. It then fails,
+// and does not block the acquires that come after it.
 func TestACancelThatComesWithTheTurnPassesItOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &fakeBackend{}
-		e := f.engine(t, nil)
-		// Sometimes the waiter runs between the release and the cancel, and gets the lock.
-		for inTime, tries := false, 0; !inTime; tries++ {
-			if tries == 1000 {
-				t.Fatal("no cancel came in time, or none was reported")
-			}
-			h := acquire(t, f.lock(e, "a"))
+		l := new(fakeBackend).lockOnNewEngine(t)
+		// releaseAndCancel releases the lock, cancels its waiter right afterwards, and returns the waiter's error.
+		releaseAndCancel := func() error {
+			holder := acquire(t, l)
 			ctx, cancel := context.WithCancel(t.Context())
-			waited := make(chan error)
+			result := make(chan error)
 			go func() {
-				h, err := f.lock(e, "a").Acquire(ctx)
+				h, err := l.Acquire(ctx)
 				if err == nil {
 					err = h.Release(t.Context())
 				}
-				waited <- err
+				result <- err
 			}()
 			synctest.Wait()
-			h.Release(t.Context()) // The waiter has its turn, but has not run yet.
+			holder.Release(t.Context())
 			cancel()
-			err := <-waited
-			if inTime = err != nil; inTime && (!errors.Is(err, core.ErrNotAcquired) || !errors.Is(err, context.Canceled)) {
-				t.Errorf("the cancelled wait: %v", err)
-			}
+			return <-result
 		}
-		acquire(t, f.lock(e, "a"))
+
+		// Sometimes the waiter runs before the cancel, and gets the lock. Such a round does not show the case.
+		const maxRounds = 1000
+		var err error
+		for round := 0; err == nil && round < maxRounds; round++ {
+			err = releaseAndCancel()
+		}
+		if !errors.Is(err, core.ErrNotAcquired) || !errors.Is(err, context.Canceled) {
+			t.Errorf("the cancelled wait: %v, want ErrNotAcquired and Canceled", err)
+		}
+		acquire(t, l).Release(t.Context()) // This would block if the waiter had kept its place.
 	})
 }
 
-// A holderNamingClaimer names a different holder at each failed attempt.
+// A holderNamingClaimer names a different holder at each failed attempt: first the PID 1, then 2, and so on.
 type holderNamingClaimer struct {
 	fakeClaimer
-	pid int
+	lastPID int
 }
 
 func (c *holderNamingClaimer) Claim(ctx context.Context) (Claim, error) {
 	claim, err := c.fakeClaimer.Claim(ctx)
 	if err != nil {
-		c.pid++
-		return nil, &core.HeldError{Holder: core.Holder{Owner: core.Owner{PID: c.pid}}}
+		c.lastPID++
+		return nil, &core.HeldError{Holder: core.Holder{Owner: core.Owner{PID: c.lastPID}}}
 	}
 	return claim, nil
 }
 
+// The holder of a lock may change while an Acquire waits. The error of a wait that times out names the holder that
+// was seen last, and the observer still gets only one EventWaiting.
 func TestTheErrorNamesTheLastHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		const (
+			timeout      = 5 * time.Second
+			longestPause = time.Second // between two attempts; the default of Config.Backstop.Max
+			minAttempts  = int(timeout / longestPause)
+		)
 		f := &fakeBackend{}
+		otherProcess := f.defaultEngine(t)
+		holder := acquire(t, f.lock(otherProcess, "a"))
+		defer holder.Release(t.Context())
+
 		var reasons []error
-		e := f.engine(t, func(c *Config) {
-			c.Observer = core.ObserverFunc(func(_ context.Context, ev core.Event) {
-				if ev.Type == core.EventWaiting {
-					reasons = append(reasons, ev.Err)
-				}
-			})
-		})
-		acquire(t, f.lock(f.engine(t, nil), "a"))
-		c := &holderNamingClaimer{fakeClaimer: fakeClaimer{f, "a"}}
-		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		e := f.engine(t, onEachEvent(func(ev core.Event) {
+			if ev.Type == core.EventWaiting {
+				reasons = append(reasons, ev.Err)
+			}
+		}))
+		claimer := &holderNamingClaimer{fakeClaimer: fakeClaimer{f, "a"}} // Its attempts report the PIDs 1, 2, 3, and so on.
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
 		defer cancel()
-		_, err := e.NewLock("a", c).Acquire(ctx)
+		_, err := e.NewLock("a", claimer).Acquire(ctx)
+
+		if claimer.lastPID < minAttempts {
+			t.Errorf("%d attempts were made, want at least %d", claimer.lastPID, minAttempts)
+		}
 		var held *core.HeldError
-		if !errors.As(err, &held) || held.Holder.Owner.PID != c.pid || c.pid < 4 {
-			t.Errorf("%v, want the holder that was seen last, pid %d", err, c.pid)
+		if !errors.As(err, &held) || held.Holder.Owner.PID != claimer.lastPID {
+			t.Errorf("Acquire: %v, want the holder that was seen last, PID %d", err, claimer.lastPID)
 		}
 		if len(reasons) != 1 || !errors.As(reasons[0], &held) {
 			t.Errorf("EventWaiting had the errors %v, want one, with the holder", reasons)
@@ -139,52 +162,60 @@ func (q busyQueuer) Wait(ctx context.Context, busy func(error)) (Claim, error) {
 	return nil, ctx.Err()
 }
 
+// A backend with its own queue tells the engine why it waits through the callback busy, where nil means an unknown
+// holder. If the wait times out, the caller's error includes that reason.
 func TestWaitReturnsTheReasonPassedToBusy(t *testing.T) {
-	holder := &core.HeldError{Holder: core.Holder{Owner: core.Owner{PID: 7}}}
-	for _, reason := range []error{nil, holder} {
+	namedHolder := &core.HeldError{Holder: core.Holder{Owner: core.Owner{PID: 7}}}
+	for _, reason := range []error{nil, namedHolder} {
 		synctest.Test(t, func(t *testing.T) {
 			f := &fakeBackend{}
+			l := f.defaultEngine(t).NewLock("a", busyQueuer{fakeClaimer{f, "a"}, reason})
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			_, err := f.engine(t, nil).NewLock("a", busyQueuer{fakeClaimer{f, "a"}, reason}).Acquire(ctx)
+			_, err := l.Acquire(ctx)
 			if !errors.Is(err, core.ErrNotAcquired) || !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("with the reason %v: %v", reason, err)
+				t.Errorf("with the reason %v: %v, want ErrNotAcquired and DeadlineExceeded", reason, err)
 			}
 			if reason != nil && !errors.Is(err, reason) {
-				t.Errorf("%v does not name the holder", err)
+				t.Errorf("Acquire: %v, want it to wrap %v", err, reason)
 			}
 		})
 	}
 }
 
+// A second, concurrent Close also returns only when the first has released all locks.
 func TestEveryCloseWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &fakeBackend{onRelease: func(context.Context) error { time.Sleep(time.Second); return nil }}
-		e := f.engine(t, nil)
-		acquire(t, f.lock(e, "a"))
+		const releaseTakes = time.Second
+		f := &fakeBackend{onRelease: succeedAfter(releaseTakes)}
+		e := f.defaultEngine(t)
+		h := acquire(t, f.lock(e, "a"))
+		defer runtime.KeepAlive(h) // The release is left to Close.
 		start := time.Now()
 		go e.Close()
 		synctest.Wait()
+
 		e.Close()
-		if time.Since(start) != time.Second || f.held("a") {
-			t.Errorf("the second Close returned after %v, with the lock held: %v", time.Since(start), f.held("a"))
-		}
+		wantSame(t, "the time that the second Close took", time.Since(start), releaseTakes)
+		wantSame(t, "held at the server", f.held("a"), false)
 	})
 }
 
+// Close releases the locks that are still held, but waits for a silent server only as long as the release timeout.
 func TestCloseTimesOutIfTheServerIsUnreachable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &fakeBackend{onRelease: func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }}
-		e := f.engine(t, nil)
-		acquire(t, f.lock(e, "a"))
+		const releaseTimeout = 5 * time.Second // the default of Config.ReleaseTimeout
+		f := &fakeBackend{onRelease: neverReply}
+		e := f.defaultEngine(t)
+		h := acquire(t, f.lock(e, "a"))
+		defer runtime.KeepAlive(h) // The release is left to Close.
 		start := time.Now()
 		e.Close()
-		if took := time.Since(start); took != 5*time.Second {
-			t.Errorf("Close took %v, want the 5s of the release timeout", took)
-		}
+		wantSame(t, "the time that Close took", time.Since(start), releaseTimeout)
 	})
 }
 
+// Config.Backstop is the polling interval of a wait, which grows from Min to Max. New accepts equal values for the two.
 func TestABackstopMayBeConstant(t *testing.T) {
 	if _, err := New(Config{Backend: "fake", Backstop: Backstop{Min: time.Second, Max: time.Second}}); err != nil {
 		t.Error(err)

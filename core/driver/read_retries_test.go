@@ -12,11 +12,13 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
+// Under WithoutReadRetries, ReadValue returns a transient error instead of retrying. An ordinary ReadValue still
+// retries, and so does an Acquire with that context. The first request of each call fails here.
 func TestWithoutReadRetriesConcernsOnlyReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var failsOnce atomic.Bool
+		var failNextRequest atomic.Bool
 		p, err := memory.New(&memory.Options{Fault: func(context.Context, memory.Message) error {
-			if failsOnce.Swap(false) {
+			if failNextRequest.Swap(false) {
 				return errors.New("connection refused")
 			}
 			return nil
@@ -26,18 +28,21 @@ func TestWithoutReadRetriesConcernsOnlyReads(t *testing.T) {
 		}
 		defer p.Close()
 		lock := p.NewLock("a")
-		ctx := driver.WithoutReadRetries(t.Context())
-		failsOnce.Store(true)
-		if _, err := core.ReadValue(ctx, lock); !core.Retryable(err) {
-			t.Errorf("a read without retries returns %v", err)
+		noRetries := driver.WithoutReadRetries(t.Context())
+
+		failNextRequest.Store(true)
+		if _, err := core.ReadValue(noRetries, lock); !core.Retryable(err) {
+			t.Errorf("a read without retries returned %v, want the transient error", err)
 		}
-		failsOnce.Store(true)
+
+		failNextRequest.Store(true)
 		if _, err := core.ReadValue(t.Context(), lock); err != nil {
-			t.Errorf("an ordinary read returns %v", err)
+			t.Errorf("an ordinary read returned %v, want nil", err)
 		}
-		failsOnce.Store(true)
-		if _, err := lock.Acquire(ctx); err != nil {
-			t.Errorf("an acquire returns %v", err)
+
+		failNextRequest.Store(true)
+		if _, err := lock.Acquire(noRetries); err != nil {
+			t.Errorf("Acquire returned %v, want nil", err)
 		}
 	})
 }

@@ -14,76 +14,107 @@ import (
 // A stubProvider has nothing but its identity.
 type stubProvider struct{ core.LockProvider }
 
-// hasRef collects the garbage, and reports whether the Ref of e is left.
-func hasRef(e *Engine) bool {
+// refSurvivesGC runs the garbage collector, and reports whether the Ref of e is left.
+func refSurvivesGC(e *Engine) bool {
 	runtime.GC()
 	return e.Locks() != nil
 }
 
+// newRefWithoutClose returns the Ref of e, for a provider that has nothing to close when the Ref is collected.
+func (e *Engine) newRefWithoutClose() *Ref { return e.NewRef(stubProvider{}, nil) }
+
+// A provider is closed when its Ref is garbage-collected. Every kind of lock must keep the Ref alive, because the
+// program can still acquire it. A handle must not, because a database driver may keep one long after its release.
 func TestALockKeepsItsProviderButAHoldDoesNot(t *testing.T) {
+	const (
+		permits        = 1
+		maxCollections = 10 // One is usually enough, but a stale pointer may outlive a few.
+	)
 	for name, newLock := range map[string]func(*Ref, Claimer) core.Lock{
 		"a lock": func(r *Ref, c Claimer) core.Lock { return r.NewLock("a", c) },
 		"with terms": func(r *Ref, c Claimer) core.Lock {
 			return core.WithTerms(r.NewLock("a", c), core.Terms{MaxHold: time.Hour})
 		},
+		// These two copy one side of a reader-writer lock, so that nothing keeps the other side.
 		"a reader":    func(r *Ref, c Claimer) core.Lock { return new(r.NewRWLock("a", c, c).(*rwlock).read) },
 		"a writer":    func(r *Ref, c Claimer) core.Lock { return new(r.NewRWLock("a", c, c).(*rwlock).write) },
-		"a semaphore": func(r *Ref, c Claimer) core.Lock { return r.NewSemaphore("a", 1, c) },
-		"a gate":      func(r *Ref, c Claimer) core.Lock { return r.NewSemaphore("a", 1, c).(core.Gated).Gate() },
+		"a semaphore": func(r *Ref, c Claimer) core.Lock { return r.NewSemaphore("a", permits, c) },
+		"a semaphore's internal gate": func(r *Ref, c Claimer) core.Lock {
+			return r.NewSemaphore("a", permits, c).(core.Gated).Gate()
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := &fakeBackend{duration: time.Hour}
-			e := f.engine(t, nil)
-			l := newLock(e.NewRef(stubProvider{}, nil), gatedClaimer{fakeClaimer{f, "a"}})
-			wantSame(t, "kept by the lock", hasRef(e), true)
-			h := acquire(t, l)
-			for try := 0; hasRef(e); try++ {
-				wantSame(t, "kept by the hold", try == 10, false)
+			f := &fakeBackend{duration: time.Hour} // The lease must not expire on a slow machine.
+			e := f.defaultEngine(t)
+			l := newLock(e.newRefWithoutClose(), gatedClaimer{fakeClaimer{f, "a"}})
+			wantSame(t, "the lock keeps the Ref alive", refSurvivesGC(e), true)
+
+			h := acquire(t, l) // This is the last use of l, so only the handle remains.
+			for collections := 0; refSurvivesGC(e); collections++ {
+				if collections == maxCollections {
+					t.Fatal("the handle keeps the Ref alive")
+				}
 			}
-			wantSame(t, "the release", h.Release(t.Context()), nil)
+			wantSame(t, "the error of Release", h.Release(t.Context()), nil)
 		})
 	}
 }
 
+// When a provider's Ref is garbage-collected, the function that was passed to NewRef closes the provider. It is not
+// called if the program has closed the provider itself.
 func TestTheCollectorClosesOnlyAProviderThatIsOpen(t *testing.T) {
-	var closedTwice atomic.Bool
-	closed := new(fakeBackend).engine(t, nil)
-	ref := closed.NewRef(stubProvider{}, func() error { closedTwice.Store(true); return nil })
+	// The program closes one provider, and then drops it.
+	var closedAgain atomic.Bool
+	closed := new(fakeBackend).defaultEngine(t)
+	ref := closed.NewRef(stubProvider{}, func() error {
+		closedAgain.Store(true)
+		return nil
+	})
 	closed.Close()
 	runtime.KeepAlive(ref)
 	collectGarbage()
 
-	open := new(fakeBackend).engine(t, nil)
-	open.NewRef(stubProvider{}, open.Close)
-	open.waitUntil(t, "the provider is closed", func() bool {
+	// It drops another without closing it. The wait also gives a wrong call for the first time to happen.
+	dropped := new(fakeBackend).defaultEngine(t)
+	dropped.NewRef(stubProvider{}, dropped.Close)
+	dropped.waitUntil(t, "the dropped provider is closed", func() bool {
 		runtime.GC()
-		return open.closed
+		return dropped.closed
 	})
-	wantSame(t, "closed twice", closedTwice.Load(), false)
+	wantSame(t, "the first provider was closed again", closedAgain.Load(), false)
 }
 
+// A program may drop its provider and keep only a handle. The handle goes on working, and the provider is closed only
+// after the release.
 func TestADroppedProviderServesItsLastHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e, l := newValueLock(t, valueClaimer{write: func(context.Context, string) error { return nil }})
 		h := acquire(t, l)
-		var closing atomic.Bool
-		e.closeDropped(func() error { closing.Store(true); return nil })
+		var closed atomic.Bool
+		e.closeDropped(func() error { // The garbage collector makes this call when it finds the provider.
+			closed.Store(true)
+			return nil
+		})
 		synctest.Wait()
-		wantSame(t, "closing during the hold", closing.Load(), false)
-		wantSame(t, "a write", core.WriteValue(t.Context(), h, "x"), nil)
-		wantSame(t, "the release", h.Release(t.Context()), nil)
+		wantSame(t, "closed while the lock is held", closed.Load(), false)
+		wantSame(t, "the error of WriteValue", core.WriteValue(t.Context(), h, "x"), nil)
+
+		wantSame(t, "the error of Release", h.Release(t.Context()), nil)
 		synctest.Wait()
-		wantSame(t, "closing after the hold", closing.Load(), true)
+		wantSame(t, "closed after the release", closed.Load(), true)
 		_, err := core.ReadValue(t.Context(), l)
 		wantError(t, "a later call", err, core.ErrClosed)
 	})
 }
 
+// Providers make their locks through a Ref, and such a lock keeps a second copy of its settings for its handles.
+// core.WithTerms must reach that copy too: a lock with MaxHold is lost after that time.
 func TestTermsApplyToTheLockOfARef(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		const maxHold = time.Minute
 		f := new(fakeBackend)
-		l := f.engine(t, nil).NewRef(stubProvider{}, nil).NewLock("a", fakeClaimer{f, "a"})
-		h := acquire(t, core.WithTerms(l, core.Terms{MaxHold: time.Minute}))
-		wantSame(t, "lost by MaxHold", lostAfter(t, h, time.Now()) <= time.Minute, true)
+		l := f.defaultEngine(t).newRefWithoutClose().NewLock("a", fakeClaimer{f, "a"})
+		h := acquire(t, core.WithTerms(l, core.Terms{MaxHold: maxHold}))
+		wantSame(t, "the time until the loss", lostAfter(t, h, time.Now()), maxHold)
 	})
 }

@@ -12,73 +12,90 @@ import (
 	"github.com/distlock/distlock-go/core/errclass"
 )
 
-// Retry retries after a transient error as it does for a holder. The same error without the mark
-// ends the wait, and so does the context; neither result has the mark.
+// retryByPolling calls Retry without a source of wake-ups, and without a callback for the reasons of the wait.
+func (e *Engine) retryByPolling(ctx context.Context, try func(context.Context) (Claim, error)) (Claim, error) {
+	return e.Retry(ctx, nil, nil, try)
+}
+
+// wantUnmarked checks that got matches want, and lacks the mark of MayPass.
+func wantUnmarked(t *testing.T, what string, got, want error) {
+	t.Helper()
+	if marked, _ := unwrapTransient(got); marked || !errors.Is(got, want) {
+		t.Errorf("%s: %v (marked as transient: %v), want %v without the mark", what, got, marked, want)
+	}
+}
+
+// Retry, the engine's wait loop, tries again after an error that MayPass has marked as transient, as it does when the
+// lock is held. The same error without the mark ends the loop. The callback busy gets each new reason once.
 func TestRetryContinuesAfterTransientErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e, err := New(Config{Backend: "test"})
-		if err != nil {
-			t.Fatal(err)
+		e := new(fakeBackend).defaultEngine(t)
+		starting := fmt.Errorf("%w: it is starting", core.ErrUnavailable)
+		replies := []error{MayPass(starting), MayPass(starting), core.ErrNotAcquired, starting}
+		attempts := 0
+		try := func(context.Context) (Claim, error) {
+			attempts++
+			return nil, replies[attempts-1]
 		}
-		defer e.Close()
-		unmarked := func(err, want error) bool {
-			_, marked := errors.AsType[transientError](err)
-			return !marked && errors.Is(err, want)
-		}
-		down := fmt.Errorf("%w: it is starting", core.ErrUnavailable)
-		var reported []error
-		tries, start := 0, time.Now()
-		_, err = e.Retry(t.Context(), nil, func(err error) { reported = append(reported, err) }, func(context.Context) (Claim, error) {
-			switch tries++; tries {
-			case 1, 2:
-				return nil, MayPass(down)
-			case 3:
-				return nil, core.ErrNotAcquired
-			}
-			return nil, down
-		})
-		if !unmarked(err, down) || tries != 4 {
-			t.Errorf("after %d attempts Retry returned %v; want the first error, not marked as transient", tries, err)
-		}
-		if len(reported) != 2 || !unmarked(reported[0], down) || !errors.Is(reported[1], core.ErrNotAcquired) {
-			t.Errorf("busy got %v; want the first error and ErrNotAcquired, once each", reported)
-		}
-		if took := time.Since(start); took < e.cfg.Backstop.Min/2 {
-			t.Errorf("there was no delay: Retry took %v", took)
-		}
+		var reasons []error
+		busy := func(reason error) { reasons = append(reasons, reason) }
+		start := time.Now()
+		_, err := e.Retry(t.Context(), nil /* no Waker */, busy, try)
 
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		_, err = e.Retry(ctx, nil, nil, func(context.Context) (Claim, error) { return nil, MayPass(down) })
-		if !unmarked(err, down) {
-			t.Errorf("at the end of its context Retry returned %v; want the last error", err)
+		wantUnmarked(t, "Retry", err, starting)
+		wantSame(t, "attempts", attempts, len(replies))
+		if len(reasons) != 2 {
+			t.Fatalf("busy got %v, want the transient error and ErrNotAcquired, once each", reasons)
 		}
-		if !errors.Is(MayPass(down), core.ErrUnavailable) {
-			t.Error("marking the error as transient hides what it matches")
+		wantUnmarked(t, "the first reason", reasons[0], starting)
+		wantError(t, "the second reason", reasons[1], core.ErrNotAcquired)
+		shortestPause := e.cfg.Backstop.Min / 2 // the first polling interval, less the most that jitter takes off
+		if took := time.Since(start); took < shortestPause {
+			t.Errorf("Retry took %v, want a pause of at least %v", took, shortestPause)
 		}
 	})
 }
 
-// After a transient error an acquire sends EventWaiting and backs off, whether the error came
-// from Claim or from Wait.
+// MayPass marks an error as transient, without hiding what it matches. If an outage outlasts the context, the wait
+// loop returns the last error without that mark.
+func TestRetryReturnsATransientErrorWhenItsContextEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		starting := fmt.Errorf("%w: it is starting", core.ErrUnavailable)
+		wantError(t, "the marked error", MayPass(starting), core.ErrUnavailable)
+
+		e := new(fakeBackend).defaultEngine(t)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := e.retryByPolling(ctx, func(context.Context) (Claim, error) { return nil, MayPass(starting) })
+		wantUnmarked(t, "Retry", err, starting)
+	})
+}
+
+// After a transient error of its first request, Acquire sends EventWaiting and pauses before it asks again. That
+// holds whether the engine polls the backend, or the backend has a queue of its own.
 func TestAcquireBacksOffAfterATransientError(t *testing.T) {
-	for name, claimer := range map[string]func(fakeClaimer) Claimer{
-		"attempt": func(c fakeClaimer) Claimer { return c },
-		"wait":    func(c fakeClaimer) Claimer { return singleAttemptQueuer{c} },
+	for name, wrap := range map[string]func(fakeClaimer) Claimer{
+		"polling":   func(c fakeClaimer) Claimer { return c },
+		"own queue": func(c fakeClaimer) Claimer { return singleAttemptQueuer{c} },
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			var types []core.EventType
-			tries, start := 0, time.Now()
+			requests := 0
 			f := &fakeBackend{onClaim: func(context.Context) error {
-				if tries++; tries == 1 {
+				requests++
+				if requests == 1 {
 					return MayPass(errUnreachable)
 				}
 				return nil
 			}}
-			h := acquire(t, f.engine(t, recordEventTypes(&types)).NewLock("a", claimer(fakeClaimer{f, "a"})))
+			var types []core.EventType
+			e := f.engine(t, recordEventTypes(&types))
+			start := time.Now()
+			h := acquire(t, e.NewLock("a", wrap(fakeClaimer{f, "a"})))
 			defer h.Release(t.Context())
-			if types[0] != core.EventWaiting || time.Since(start) == 0 {
-				t.Errorf("%s: the events are %v after %v", name, types, time.Since(start))
+
+			wantSame(t, name+": the first event", types[0], core.EventWaiting)
+			if time.Since(start) == 0 {
+				t.Errorf("%s: Acquire asked again without a pause", name)
 			}
 		})
 	}
@@ -91,94 +108,132 @@ func (q singleAttemptQueuer) Wait(ctx context.Context, _ func(error)) (Claim, er
 	return q.Claim(ctx)
 }
 
-// However long the polling interval for a holder is, a transient error is retried within a
-// second, and each new outage begins with short delays.
+// A backend may poll a held lock very rarely. The wait loop still retries a transient error within a second, and
+// begins each new outage with a short pause.
 func TestRetryDelaysForOutagesAndForHolders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := new(fakeBackend).engine(t, func(c *Config) { c.Backstop.Min, c.Backstop.Max = time.Hour, time.Hour })
-		var at []time.Time
-		_, _ = e.Retry(t.Context(), nil, nil, func(context.Context) (Claim, error) {
-			switch at = append(at, time.Now()); len(at) {
-			case 11:
+		const (
+			pollInterval       = time.Hour
+			firstOutagePause   = 50 * time.Millisecond // of the engine; each further one is twice as long
+			longestOutagePause = time.Second           // where the doubling stops
+		)
+		// The numbers of the attempts, counted from 0.
+		const (
+			lastOfLongOutage = 9 // All attempts up to this one fail, which is enough for the pauses to stop growing.
+			findsHolder      = 10
+			meetsNewOutage   = 11
+			endsTheLoop      = 12
+		)
+		e := new(fakeBackend).engine(t, func(c *Config) { c.Backstop = Backstop{Min: pollInterval, Max: pollInterval} })
+		var sentAt []time.Time
+		_, _ = e.retryByPolling(t.Context(), func(context.Context) (Claim, error) {
+			attempt := len(sentAt)
+			sentAt = append(sentAt, time.Now())
+			switch attempt {
+			case findsHolder:
 				return nil, core.ErrNotAcquired
-			case 13:
-				return nil, errDown
+			case endsTheLoop:
+				return nil, errDown // It is not marked as transient.
 			}
 			return nil, MayPass(errUnreachable)
 		})
-		long, held, again := at[10].Sub(at[9]), at[11].Sub(at[10]), at[12].Sub(at[11])
-		if long > time.Second || held < time.Hour/2 || again > 50*time.Millisecond {
-			t.Errorf("the delays are %v in a long outage, %v for a holder, and %v in a new outage", long, held, again)
+
+		pauseAfter := func(attempt int) time.Duration { return sentAt[attempt+1].Sub(sentAt[attempt]) }
+		if got := pauseAfter(lastOfLongOutage); got > longestOutagePause {
+			t.Errorf("the pause in a long outage is %v, want at most %v", got, longestOutagePause)
+		}
+		if got := pauseAfter(findsHolder); got < pollInterval/2 { // Jitter takes up to half off.
+			t.Errorf("the pause for a holder is %v, want at least %v", got, pollInterval/2)
+		}
+		if got := pauseAfter(meetsNewOutage); got > firstOutagePause {
+			t.Errorf("the pause in a new outage is %v, want at most %v", got, firstOutagePause)
 		}
 	})
 }
 
+// A grant that takes a whole lease has expired when it arrives, so Acquire pauses and asks again. If the caller's
+// deadline falls into that pause, the error names both the late grant and the deadline.
 func TestTimeoutAfterALateGrantReportsIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &fakeBackend{onClaim: func(context.Context) error { time.Sleep(leaseDuration); return nil }}
-		ctx, cancel := context.WithTimeout(t.Context(), leaseDuration+time.Millisecond)
+		f := &fakeBackend{onClaim: succeedAfter(leaseDuration)}
+		ctx, cancel := context.WithTimeout(t.Context(), leaseDuration+time.Millisecond) // The pause lasts at least 25 ms.
 		defer cancel()
-		if _, err := f.lock(f.engine(t, nil), "a").Acquire(ctx); !errors.Is(err, errTooLate) || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("Acquire: %v", err)
-		}
+		_, err := f.lockOnNewEngine(t).Acquire(ctx)
+		wantError(t, "Acquire", err, errTooLate)
+		wantError(t, "Acquire", err, context.DeadlineExceeded)
 	})
 }
 
+// A grant that takes a whole lease has expired when it arrives, and makes Acquire start over. The observer still gets
+// only one EventWaiting, whether the late grant comes before the wait for a holder or in the middle of it.
 func TestWaitIsAnnouncedOnceAroundALateGrant(t *testing.T) {
-	for _, lateClaim := range []int{1, 3} { // before the wait has begun, and during it
+	const successfulRequest = 6 // Those before it find the lock held, except the late one.
+	for _, lateRequest := range []int{1, 3} {
 		synctest.Test(t, func(t *testing.T) {
-			var claims, announced int
+			requests := 0
 			f := &fakeBackend{onClaim: func(context.Context) error {
-				claims++
-				if claims == lateClaim {
+				requests++
+				if requests == lateRequest {
 					time.Sleep(leaseDuration)
-				} else if claims < 6 {
+				} else if requests < successfulRequest {
 					return core.ErrNotAcquired
 				}
 				return nil
 			}}
-			e := f.engine(t, func(c *Config) {
-				c.Observer = core.ObserverFunc(func(_ context.Context, ev core.Event) {
-					if ev.Type == core.EventWaiting {
-						announced++
-					}
-				})
-			})
-			defer acquire(t, f.lock(e, "a")).Release(t.Context())
-			if announced != 1 {
-				t.Errorf("claim %d was granted too late, and EventWaiting was sent %d times", lateClaim, announced)
+			waitingEvents := 0
+			e := f.engine(t, onEachEvent(func(ev core.Event) {
+				if ev.Type == core.EventWaiting {
+					waitingEvents++
+				}
+			}))
+			h := acquire(t, f.lock(e, "a"))
+			defer h.Release(t.Context())
+			if waitingEvents != 1 {
+				t.Errorf("with a late grant for request %d, EventWaiting was sent %d times, want once", lateRequest, waitingEvents)
 			}
 		})
 	}
 }
 
-// If the context ends during an attempt, Retry returns the last holder, unless the server was
-// silent for longer than a holder was seen, or had failed before.
+// When the context ends during a request, that request fails as if the server were unreachable. The wait loop still
+// blames the last holder, unless that request took longer than the wait for holders, or an outage had begun before it.
 func TestRetryReturnsTheReasonOfMostOfTheWait(t *testing.T) {
-	first, last := fmt.Errorf("first: %w", core.ErrNotAcquired), fmt.Errorf("last: %w", core.ErrNotAcquired)
-	type step struct {
+	firstHolder := fmt.Errorf("first: %w", core.ErrNotAcquired)
+	lastHolder := fmt.Errorf("last: %w", core.ErrNotAcquired)
+	outage := MayPass(errUnreachable) // It wraps errDown.
+	type request struct {
 		takes time.Duration
 		err   error
 	}
 	for name, c := range map[string]struct {
-		steps []step // the context ends with the last one
-		want  error
+		requests []request // The context ends during the last one.
+		want     error
 	}{
-		"short silence": {[]step{{time.Hour, first}, {0, last}, {time.Minute, MayPass(errUnreachable)}}, last},
-		"long silence":  {[]step{{time.Minute, first}, {0, last}, {time.Hour, MayPass(errUnreachable)}}, errDown},
-		"outage":        {[]step{{time.Hour, first}, {0, MayPass(errUnreachable)}, {time.Minute, MayPass(errUnreachable)}}, errDown},
+		"mostly a wait for holders": {
+			requests: []request{{takes: time.Hour, err: firstHolder}, {err: lastHolder}, {takes: time.Minute, err: outage}},
+			want:     lastHolder,
+		},
+		"mostly a wait for the last reply": {
+			requests: []request{{takes: time.Minute, err: firstHolder}, {err: lastHolder}, {takes: time.Hour, err: outage}},
+			want:     errDown,
+		},
+		"an outage before the last request": {
+			requests: []request{{takes: time.Hour, err: firstHolder}, {err: outage}, {takes: time.Minute, err: outage}},
+			want:     errDown,
+		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			steps := c.steps
-			_, err := new(fakeBackend).engine(t, nil).Retry(ctx, nil, nil, func(context.Context) (Claim, error) {
-				s := steps[0]
-				time.Sleep(s.takes)
-				if steps = steps[1:]; len(steps) == 0 {
+			remaining := c.requests
+			_, err := new(fakeBackend).defaultEngine(t).retryByPolling(ctx, func(context.Context) (Claim, error) {
+				r := remaining[0]
+				remaining = remaining[1:]
+				time.Sleep(r.takes)
+				if len(remaining) == 0 {
 					cancel()
 				}
-				return nil, s.err
+				return nil, r.err
 			})
 			if !errors.Is(err, c.want) {
 				t.Errorf("%s: Retry returned %v, want %v", name, err, c.want)
@@ -187,25 +242,32 @@ func TestRetryReturnsTheReasonOfMostOfTheWait(t *testing.T) {
 	}
 }
 
+// MarkTransient marks an outage as worth a retry, but neither a refused login nor nil. The error itself is kept.
 func TestMarkTransient(t *testing.T) {
 	for _, c := range []struct {
-		err  error
-		want bool
-	}{{nil, false}, {errclass.New(core.Unreachable, errDown, ""), true}, {errclass.New(core.Denied, errDown, ""), false}} {
-		if transient, cause := unwrapTransient(MarkTransient(c.err)); transient != c.want || !errors.Is(cause, c.err) {
-			t.Errorf("%v is marked: %v, and has become %v", c.err, transient, cause)
+		err        error
+		wantMarked bool
+	}{
+		{err: nil, wantMarked: false},
+		{err: errclass.New(core.Unreachable, errDown, ""), wantMarked: true},
+		{err: errclass.New(core.Denied, errDown, ""), wantMarked: false},
+	} {
+		marked, cause := unwrapTransient(MarkTransient(c.err))
+		if marked != c.wantMarked {
+			t.Errorf("%v is marked: %v, want %v", c.err, marked, c.wantMarked)
 		}
+		wantError(t, "the error below the mark", cause, c.err)
 	}
 }
 
-// AsWait keeps the callback by which core.AcquireAll learns why an attempt waits.
+// AsWait marks the context of a TryAcquire whose caller will go on to wait, and IsWait detects the mark. The new
+// context keeps the callback by which core.AcquireAll learns why an acquire waits.
 func TestAsWait(t *testing.T) {
-	if IsWait(t.Context()) || !IsWait(AsWait(t.Context())) {
-		t.Error("only the context from AsWait is that of a wait")
-	}
+	wantSame(t, "IsWait of a plain context", IsWait(t.Context()), false)
+	wantSame(t, "IsWait after AsWait", IsWait(AsWait(t.Context())), true)
+
 	var reason error
-	ctx := context.WithValue(t.Context(), core.EventWaiting, func(err error) { reason = err })
-	if reportWait(AsWait(ctx), errDown); !errors.Is(reason, errDown) {
-		t.Errorf("the callback got %v", reason)
-	}
+	withCallback := context.WithValue(t.Context(), core.EventWaiting, func(err error) { reason = err })
+	reportWait(AsWait(withCallback), errDown)
+	wantError(t, "the reason that the callback got", reason, errDown)
 }

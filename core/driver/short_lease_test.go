@@ -12,24 +12,35 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
-// With a short lease, a renewal that was just sent, or has just failed, must not
-// count as due again only because the next attempt is near: that would never
-// end.
+// The engine sends a renewal a little early if that lets it share a batch. With the shortest lease, the next attempt
+// is always near, which must not make the engine send renewals in a busy loop, whether they succeed or fail.
 func TestShortLeaseIsNotRenewedInALoop(t *testing.T) {
-	for name, down := range map[string]bool{"renewals succeed": false, "renewals fail": true} {
+	const (
+		leases   = 30   // how long the test holds the lock, in leases of 100 ms (driver.MinLease)
+		busyLoop = 1000 // renewals after which the test gives up, because such a loop would stop virtual time
+	)
+	for name, c := range map[string]struct {
+		serverDown  bool
+		least, most int64 // renewals; generous, since only a busy loop is of interest
+	}{
+		// Three renewals are due in each lease.
+		"renewals succeed": {serverDown: false, least: 2 * leases, most: 4 * leases},
+		// Attempts are 10 ms apart, from a third of the first lease until its end: about seven.
+		"renewals fail": {serverDown: true, least: 2, most: 15},
+	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				var sent atomic.Int64
+				var renewals atomic.Int64
 				p, err := memory.New(&memory.Options{
 					Lease: driver.MinLease,
 					Fault: func(_ context.Context, m memory.Message) error {
 						if m.Op != memory.OpRenew || m.Reply {
 							return nil
 						}
-						if sent.Add(1) > 1000 {
+						if renewals.Add(1) > busyLoop {
 							panic("renewals without end")
 						}
-						if down {
+						if c.serverDown {
 							return errors.New("connection refused")
 						}
 						return nil
@@ -43,12 +54,13 @@ func TestShortLeaseIsNotRenewedInALoop(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				time.Sleep(30 * driver.MinLease)
-				if lost := h.Err() != nil; lost != down {
-					t.Errorf("Err is %v", h.Err())
+
+				time.Sleep(leases * driver.MinLease)
+				if lost := h.Err() != nil; lost != c.serverDown {
+					t.Errorf("Err is %v; want a loss: %v", h.Err(), c.serverDown)
 				}
-				if n := sent.Load(); !down && (n < 60 || n > 120) || down && (n < 2 || n > 15) {
-					t.Errorf("%d renewals were sent", n)
+				if n := renewals.Load(); n < c.least || n > c.most {
+					t.Errorf("%d renewals were sent, want %d to %d", n, c.least, c.most)
 				}
 			})
 		})

@@ -2,7 +2,6 @@ package driver
 
 import (
 	"context"
-	"errors"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -30,78 +29,86 @@ func (s *fakeSleeper) Sleep(ctx context.Context, _ time.Duration) bool {
 	}
 }
 
+// A Sleeper is a backend's own, faster way to wait for a release. The wait loop sleeps in it once after each attempt
+// that finds the lock held.
 func TestRetryUsesTheSleeper(t *testing.T) {
-	e, err := New(Config{Backend: "test"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer e.Close()
+	const failedAttempts = 3
+	e := new(fakeBackend).defaultEngine(t)
 	s := &fakeSleeper{wake: make(chan struct{}, 1)}
-	tries := 0
-	c, err := e.Retry(t.Context(), s, nil, func(ctx context.Context) (Claim, error) {
-		if tries++; tries < 4 {
-			s.wake <- struct{}{}
+	attempts := 0
+	claim, err := e.Retry(t.Context(), s, nil /* busy */, func(ctx context.Context) (Claim, error) {
+		attempts++
+		if attempts <= failedAttempts {
+			s.wake <- struct{}{} // This ends the sleep that follows.
 			return nil, core.ErrNotAcquired
 		}
 		return s.Claim(ctx)
 	})
-	if c == nil || err != nil || tries != 4 || s.sleeps.Load() != 3 {
-		t.Errorf("%v, %v after %d attempts and %d sleeps", c, err, tries, s.sleeps.Load())
+	if claim == nil || err != nil {
+		t.Fatalf("Retry returned %v, %v; want a claim", claim, err)
 	}
+	wantSame(t, "attempts", attempts, failedAttempts+1)
+	wantSame(t, "sleeps", s.sleeps.Load(), failedAttempts)
 }
 
+// A Sleeper is a backend's own way to wait for a release. If the context ends during such a sleep, the wait loop
+// returns the error of its last attempt, and does not sleep again.
 func TestRetryEndsWithTheContextOfASleeper(t *testing.T) {
-	e, err := New(Config{Backend: "test"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer e.Close()
+	e := new(fakeBackend).defaultEngine(t)
 	ctx, cancel := context.WithCancel(t.Context())
-	s := &fakeSleeper{wake: make(chan struct{}, 1)}
-	held := &core.HeldError{}
-	_, err = e.Retry(ctx, s, nil, func(context.Context) (Claim, error) {
+	s := &fakeSleeper{wake: make(chan struct{}, 1)} // Nothing wakes it.
+	_, err := e.Retry(ctx, s, nil /* busy */, func(context.Context) (Claim, error) {
 		time.AfterFunc(time.Millisecond, cancel)
-		return nil, held
+		return nil, &core.HeldError{}
 	})
-	if !errors.Is(err, core.ErrNotAcquired) || s.sleeps.Load() != 1 {
-		t.Errorf("%v after %d sleeps, want the last error after one", err, s.sleeps.Load())
-	}
+	wantError(t, "Retry", err, core.ErrNotAcquired)
+	wantSame(t, "sleeps", s.sleeps.Load(), 1)
 }
 
-// A recordingSleeper records the duration of each sleep, and reports an event for the sixth.
+// A recordingSleeper records for how long it is asked to sleep, and returns at once.
 type recordingSleeper struct {
 	fakeSleeper
-	pauses []time.Duration
+	wokenSleep int // the sleep, counted from 0, that reports a wake-up; the others report that their time is up
+	pauses     []time.Duration
 }
 
 func (s *recordingSleeper) Sleep(_ context.Context, pause time.Duration) bool {
 	s.pauses = append(s.pauses, pause)
-	return len(s.pauses) == 6
+	return len(s.pauses)-1 == s.wokenSleep
 }
 
-// Only an event that a Sleeper reports resets the polling interval, and Retry does not sleep in
-// any other way between two attempts.
+// The wait loop doubles its polling interval after each sleep that runs out. When a Sleeper, a backend's own way to
+// wait, reports a wake-up, the interval starts again. The loop does not pause in any other way.
 func TestSleeperEventResetsThePollingInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e, err := New(Config{Backend: "test"})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer e.Close()
-		d := &recordingSleeper{fakeSleeper: fakeSleeper{wake: make(chan struct{})}}
-		start, tries := time.Now(), 0
-		c, err := e.Retry(t.Context(), d, nil, func(ctx context.Context) (Claim, error) {
-			if tries++; tries < 8 {
+		const (
+			firstInterval   = 50 * time.Millisecond // the default of Config.Backstop.Min
+			longestInterval = time.Second           // the default of Config.Backstop.Max
+			wokenSleep      = 5                     // counted from 0; five doublings reach longestInterval
+			sleeps          = wokenSleep + 2        // up to the woken one, and one more
+		)
+		e := new(fakeBackend).defaultEngine(t)
+		s := &recordingSleeper{fakeSleeper: fakeSleeper{wake: make(chan struct{})}, wokenSleep: wokenSleep}
+		start := time.Now()
+		attempts := 0
+		claim, err := e.Retry(t.Context(), s, nil /* busy */, func(ctx context.Context) (Claim, error) {
+			attempts++
+			if attempts <= sleeps {
 				return nil, core.ErrNotAcquired
 			}
-			return d.Claim(ctx)
+			return s.Claim(ctx)
 		})
-		if c == nil || err != nil || time.Since(start) != 0 {
-			t.Errorf("%v, %v after %v besides the sleeps", c, err, time.Since(start))
+		if claim == nil || err != nil {
+			t.Fatalf("Retry returned %v, %v; want a claim", claim, err)
 		}
-		// The delays double from 50 ms to 1 s, less up to a half.
-		if n := len(d.pauses); n != 7 || d.pauses[5] < 500*time.Millisecond || d.pauses[6] > 50*time.Millisecond {
-			t.Errorf("the sleeps were for %v; the sixth ended with an event", d.pauses)
+
+		wantSame(t, "the time spent outside the Sleeper, which itself takes none", time.Since(start), 0)
+		wantSame(t, "sleeps", len(s.pauses), sleeps)
+		if got := s.pauses[wokenSleep]; got < longestInterval/2 { // Jitter takes up to half off.
+			t.Errorf("the sleep before the wake-up was for %v, want at least %v", got, longestInterval/2)
+		}
+		if got := s.pauses[wokenSleep+1]; got > firstInterval {
+			t.Errorf("the sleep after the wake-up was for %v, want at most %v", got, firstInterval)
 		}
 	})
 }

@@ -3,6 +3,7 @@ package driver
 import (
 	"context"
 	"errors"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -14,70 +15,95 @@ import (
 	"github.com/distlock/distlock-go/core/internal/lease"
 )
 
-// A stallTest has an engine whose backend can refuse its requests, or never reply.
+// A stallTest has an engine whose backend can refuse connections, or never reply. It checks core.Activity.Stalled,
+// the time for which the backend has left requests unanswered.
 type stallTest struct {
 	*testing.T
-	f     *fakeBackend
-	e     *Engine
-	fault atomic.Pointer[func(context.Context) error]
+	f      *fakeBackend
+	e      *Engine
+	server atomic.Pointer[func(context.Context) error] // what happens to each request
 }
 
-func refuse(context.Context) error { return MayPass(errclass.New(core.Unreachable, errDown, "")) }
+// refuseConnection fails a request at once, as a closed port does.
+func refuseConnection(context.Context) error {
+	return MayPass(errclass.New(core.Unreachable, errDown, ""))
+}
 
+// neverReply blocks a request until its context ends, as a silent server does.
 func neverReply(ctx context.Context) error {
 	<-ctx.Done()
 	return ctx.Err()
 }
 
-func reply(context.Context) error { return nil }
+// replyNormally lets a request through to the fake backend.
+func replyNormally(context.Context) error { return nil }
 
+// runStallTest runs a subtest in virtual time, with a server that replies normally at first.
 func runStallTest(t *testing.T, name string, test func(s *stallTest)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := &stallTest{T: t}
-			s.set(reply)
-			send := func(ctx context.Context) error { return (*s.fault.Load())(ctx) }
+			s.setServer(replyNormally)
+			send := func(ctx context.Context) error { return (*s.server.Load())(ctx) }
 			s.f = &fakeBackend{onClaim: send, onRelease: send, onRenew: func(ctx context.Context, _ int) error { return send(ctx) }}
-			s.e = s.f.engine(t, nil)
+			s.e = s.f.defaultEngine(t)
 			time.Sleep(time.Hour) // No time of the test is the zero value.
 			test(s)
-			s.set(reply)
+			s.setServer(replyNormally)
 		})
 	})
 }
 
-func (s *stallTest) set(fault func(context.Context) error) { s.fault.Store(&fault) }
+// setServer decides what happens to all further acquires, releases and renewals.
+func (s *stallTest) setServer(behavior func(context.Context) error) { s.server.Store(&behavior) }
 
 func (s *stallTest) lock(name string) core.Lock { return s.f.lock(s.e, name) }
 
-// wantBetween checks the stall.
-func (s *stallTest) wantBetween(least, most time.Duration, when string) {
+// wantStalledBetween checks that core.Activity.Stalled is within the bounds.
+func (s *stallTest) wantStalledBetween(least, most time.Duration, when string) {
 	s.Helper()
 	synctest.Wait()
 	if got := s.e.Activity().Stalled(); got < least || got > most {
-		s.Errorf("%s the stall is %v, want %v to %v", when, got, least, most)
+		s.Errorf("%s Stalled is %v, want %v to %v", when, got, least, most)
 	}
 }
 
-func (s *stallTest) want(stall time.Duration, when string) {
+// wantStalled checks the exact value of core.Activity.Stalled.
+func (s *stallTest) wantStalled(want time.Duration, when string) {
 	s.Helper()
-	s.wantBetween(stall, stall, when)
+	s.wantStalledBetween(want, want, when)
 }
 
-// cancelAfter makes an acquire whose caller cancels it.
-func (s *stallTest) cancelAfter(d time.Duration) {
+// acquireAndCancelAfter makes an acquire whose caller cancels it after d.
+func (s *stallTest) acquireAndCancelAfter(d time.Duration) {
 	ctx, cancel := context.WithCancel(s.Context())
 	defer cancel()
 	time.AfterFunc(d, cancel)
 	_, _ = s.lock("a").Acquire(ctx)
 }
 
-// refusedFor makes two attempts that are refused, d apart.
-func (s *stallTest) refusedFor(d time.Duration) {
-	s.set(refuse)
+// acquireAndKeep acquires a lock, and holds it until the test ends.
+func (s *stallTest) acquireAndKeep(name string) {
+	h := acquire(s.T, s.lock(name))
+	s.Cleanup(func() { _ = h.Release(context.Background()) })
+}
+
+// acquireWithTimeout makes an acquire that is expected to time out.
+func (s *stallTest) acquireWithTimeout(l core.Lock, timeout time.Duration) {
+	_, _ = core.Within(l, timeout).Acquire(s.Context())
+}
+
+// sendFailingRequest takes the server down, and sends one request, which fails at once.
+func (s *stallTest) sendFailingRequest() {
+	s.setServer(refuseConnection)
 	_, _ = s.lock("refused").TryAcquire(s.Context())
+}
+
+// stallFor causes a stall of the length d, by two failing requests that far apart. The server stays down.
+func (s *stallTest) stallFor(d time.Duration) {
+	s.sendFailingRequest()
 	time.Sleep(d)
-	_, _ = s.lock("refused").TryAcquire(s.Context())
+	s.sendFailingRequest()
 }
 
 // holdElsewhere makes another process hold a lock for a day.
@@ -87,179 +113,233 @@ func (s *stallTest) holdElsewhere(name string) {
 	s.f.owners = map[string]*fakeClaim{name: {until: time.Now().Add(24 * time.Hour)}}
 }
 
+// Activity.Stalled says for how long the backend has left requests unanswered. It covers a whole outage even if each
+// caller gives up after a second. Without further requests it stays as it is for stallMemory, and then returns to 0.
 func TestAStallAddsUpWhenCallersGiveUp(t *testing.T) {
-	for name, test := range map[string]struct {
-		fault func(context.Context) error
-		call  func(s *stallTest) // takes a second
+	const (
+		calls    = 20
+		callTime = time.Second
+	)
+	timeOut := func(s *stallTest) { s.acquireWithTimeout(s.lock("a"), callTime) }
+	for name, c := range map[string]struct {
+		server func(context.Context) error
+		call   func(s *stallTest) // fails after callTime
 	}{
-		"timeouts on a silent port": {neverReply, func(s *stallTest) { _, _ = core.Within(s.lock("a"), time.Second).Acquire(s.Context()) }},
-		"timeouts on a closed port": {refuse, func(s *stallTest) { _, _ = core.Within(s.lock("a"), time.Second).Acquire(s.Context()) }},
-		"cancellations":             {neverReply, func(s *stallTest) { s.cancelAfter(time.Second) }},
-		"tries on a closed port":    {refuse, func(s *stallTest) { s.refusedFor(time.Second) }},
-		"timeouts in the local queue": {neverReply, func(s *stallTest) {
+		"timeouts on a silent port": {server: neverReply, call: timeOut},
+		"timeouts on a closed port": {server: refuseConnection, call: timeOut},
+		"cancellations":             {server: neverReply, call: func(s *stallTest) { s.acquireAndCancelAfter(callTime) }},
+		"tries on a closed port":    {server: refuseConnection, call: func(s *stallTest) { s.stallFor(callTime) }},
+		"timeouts of callers that queue behind each other": {server: neverReply, call: func(s *stallTest) {
 			var callers sync.WaitGroup
-			for i := range 4 {
-				callers.Go(func() { _, _ = core.Within(s.lock("a"), time.Duration(i+1)*time.Second/4).Acquire(s.Context()) })
+			for _, timeout := range []time.Duration{callTime / 4, callTime / 2, callTime * 3 / 4, callTime} {
+				callers.Go(func() { s.acquireWithTimeout(s.lock("a"), timeout) })
 				synctest.Wait()
 			}
 			callers.Wait()
 		}},
-		"reads of a value": {refuse, func(s *stallTest) {
+		"reads of a value": {server: refuseConnection, call: func(s *stallTest) {
 			lock := s.e.NewLock("a", silentValue{fakeClaimer{s.f, "a"}})
-			_, _ = core.ReadValue(s.Context(), core.Within(lock, time.Second))
+			_, _ = core.ReadValue(s.Context(), core.Within(lock, callTime))
 		}},
 	} {
 		runStallTest(t, name, func(s *stallTest) {
-			s.set(test.fault)
-			for range 20 {
-				test.call(s)
+			s.setServer(c.server)
+			for range calls {
+				c.call(s)
 			}
-			s.want(20*time.Second, "after 20 calls")
-			time.Sleep(stallMemory - 1)
-			s.want(20*time.Second, "while the process is idle")
+			s.wantStalled(calls*callTime, "after the calls")
+
+			time.Sleep(stallMemory - time.Nanosecond)
+			s.wantStalled(calls*callTime, "while the process is idle")
 			time.Sleep(time.Nanosecond)
-			s.want(0, "long after the last request")
-			test.call(s)
-			s.want(time.Second, "in the next outage")
+			s.wantStalled(0, "stallMemory after the last request")
+
+			c.call(s)
+			s.wantStalled(callTime, "in the next outage")
 		})
 	}
 }
 
-// A silentValue is a lock whose value is never read.
+// A silentValue is a claimer whose reads of the lock's value get no reply.
 type silentValue struct{ fakeClaimer }
 
 func (silentValue) ReadWord(ctx context.Context) (core.Value, error) {
 	return core.Value{}, neverReply(ctx)
 }
 
+// Activity.Stalled says for how long the backend has left requests unanswered. Any reply after an outage resets it to 0.
 func TestEachKindOfReplyEndsAStall(t *testing.T) {
-	for name, request := range map[string]func(s *stallTest, held core.Handle){
-		"grant":   func(s *stallTest, _ core.Handle) { acquire(s.T, s.lock("b")) },
-		"refusal": func(s *stallTest, _ core.Handle) { _, _ = s.lock("taken").TryAcquire(s.Context()) },
-		"wait":    func(s *stallTest, _ core.Handle) { go s.lock("taken").Acquire(s.Context()) },
-		"release": func(s *stallTest, held core.Handle) { _ = held.Release(s.Context()) },
-		"renewal": func(*stallTest, core.Handle) { time.Sleep(leaseDuration / 3) },
+	const outage = time.Second
+	for name, getReply := range map[string]func(s *stallTest, held core.Handle){
+		"a grant":               func(s *stallTest, _ core.Handle) { s.acquireAndKeep("b") },
+		"a try finds a holder":  func(s *stallTest, _ core.Handle) { _, _ = s.lock("taken").TryAcquire(s.Context()) },
+		"a wait finds a holder": func(s *stallTest, _ core.Handle) { go s.lock("taken").Acquire(s.Context()) },
+		"a release":             func(s *stallTest, held core.Handle) { _ = held.Release(s.Context()) },
+		"a renewal":             func(*stallTest, core.Handle) { time.Sleep(leaseDuration / 3) }, // One is due by then.
 	} {
 		runStallTest(t, name, func(s *stallTest) {
 			s.holdElsewhere("taken")
 			held := acquire(s.T, s.lock("a"))
-			s.refusedFor(time.Second)
-			s.set(reply)
-			s.want(time.Second, "before the reply")
-			request(s, held)
-			s.want(0, "after the reply")
+			defer runtime.KeepAlive(held)
+			s.stallFor(outage)
+			s.setServer(replyNormally)
+			s.wantStalled(outage, "before the reply")
+
+			getReply(s, held)
+			s.wantStalled(0, "after the reply")
 		})
 	}
 }
 
+// Activity.Stalled says for how long the backend has left requests unanswered. Outcomes that can occur without a
+// reply from the server do not reset it.
 func TestWhatIsNoReplyLeavesAStall(t *testing.T) {
-	for name, event := range map[string]func(s *stallTest, held core.Handle){
-		"refusal by the local queue": func(s *stallTest, _ core.Handle) { _, _ = s.lock("a").TryAcquire(s.Context()) },
-		"release of nothing":         func(s *stallTest, _ core.Handle) { s.e.GiveBack(reply) },
-		"failed release":             func(s *stallTest, held core.Handle) { _ = held.Release(s.Context()) },
-		"loss": func(s *stallTest, held core.Handle) {
-			s.set(func(context.Context) error { return errors.Join(core.ErrLost, core.ErrUnavailable) })
-			time.Sleep(leaseDuration / 3)
+	const outage = time.Second
+	for name, cause := range map[string]func(s *stallTest, held core.Handle){
+		"a try finds a holder in its own process": func(s *stallTest, _ core.Handle) {
+			_, _ = s.lock("a").TryAcquire(s.Context())
+		},
+		"a background release has nothing to send": func(s *stallTest, _ core.Handle) {
+			s.e.GiveBack(func(context.Context) error { return nil })
+		},
+		"a release fails at once": func(s *stallTest, held core.Handle) { _ = held.Release(s.Context()) },
+		"a backend reports a loss because its connection is gone": func(s *stallTest, held core.Handle) {
+			s.setServer(func(context.Context) error { return errors.Join(core.ErrLost, core.ErrUnavailable) })
+			time.Sleep(leaseDuration / 3) // A renewal is due by then, and gets that error.
 			lostAfter(s.T, held, time.Now())
 		},
-		"error that is not the backend's": func(s *stallTest, _ core.Handle) {
-			s.set(func(context.Context) error { return core.ErrInvalid })
-			time.Sleep(time.Second)
+		"a backend rejects an argument": func(s *stallTest, _ core.Handle) {
+			s.setServer(func(context.Context) error { return core.ErrInvalid })
+			time.Sleep(time.Second) // The stall would grow by this time if the request counted as unanswered.
 			_, _ = s.lock("b").TryAcquire(s.Context())
 		},
 	} {
 		runStallTest(t, name, func(s *stallTest) {
 			held := acquire(s.T, s.lock("a"))
-			s.refusedFor(time.Second)
-			event(s, held)
-			s.want(time.Second, "afterwards")
+			defer runtime.KeepAlive(held)
+			s.stallFor(outage) // The server stays down.
+			cause(s, held)
+			s.wantStalled(outage, "afterwards")
 		})
 	}
 }
 
+// Activity.Stalled says for how long the backend has left requests unanswered. It also shows an outage to a process
+// that only holds a lock: by its renewals until the lock is lost, and then by the releases in the background.
 func TestAStallOfAProcessThatOnlyHolds(t *testing.T) {
-	for name, fault := range map[string]func(context.Context) error{"closed port": refuse, "silent port": neverReply} {
+	const (
+		firstRenewal   = leaseDuration / 3           // the first request of the outage
+		renewalTimeout = leaseDuration / 4           // after which a renewal counts as unanswered at the latest
+		untilLoss      = trustedLease - firstRenewal // The client relies on a lease for trustedLease.
+		releasesLast   = 10 * time.Second            // the default of Config.GiveBackTimeout
+		longestPause   = time.Second                 // between two of those releases
+	)
+	for name, server := range map[string]func(context.Context) error{"closed port": refuseConnection, "silent port": neverReply} {
 		runStallTest(t, name, func(s *stallTest) {
 			h := acquire(s.T, s.lock("a"))
-			s.set(fault)
-			lostAfter(s.T, h, time.Now())
-			s.wantBetween(leaseDuration/4, leaseDuration*2/3, "after the renewals")
+			s.setServer(server)
+			lostAfter(s.T, h, time.Now()) // This waits for the loss.
+			s.wantStalledBetween(renewalTimeout, untilLoss, "at the loss")
+
 			time.Sleep(time.Minute)
-			s.wantBetween(15*time.Second, 2*leaseDuration, "after the releases in the background")
+			s.wantStalledBetween(untilLoss+releasesLast-longestPause, untilLoss+releasesLast, "after the releases in the background")
 		})
 	}
 }
 
+// Activity.Stalled says for how long the backend has left requests unanswered, and must raise no false alarm. A request
+// counts only once it is as old as stallTimeout, the time that a healthy backend may take. A wait for a holder never counts.
 func TestNoStallOnAHealthyBackend(t *testing.T) {
-	runStallTest(t, "one cancelled request", func(s *stallTest) {
-		s.set(neverReply)
-		s.cancelAfter(stallTimeout)
+	const justInTime = stallTimeout - time.Nanosecond
+	runStallTest(t, "one cancelled request does not grow into a long stall", func(s *stallTest) {
+		s.setServer(neverReply)
+		s.acquireAndCancelAfter(stallTimeout)
 		time.Sleep(time.Minute)
-		s.want(stallTimeout, "a minute later")
+		s.wantStalled(stallTimeout, "a minute later")
 	})
-	runStallTest(t, "requests that are cancelled at once", func(s *stallTest) {
-		s.set(neverReply)
-		s.cancelAfter(stallTimeout - 1)
+	runStallTest(t, "requests that are cancelled early do not count", func(s *stallTest) {
+		s.setServer(neverReply)
+		s.acquireAndCancelAfter(justInTime)
 		time.Sleep(time.Minute)
-		s.cancelAfter(stallTimeout - 1)
-		s.want(0, "after the second")
+		s.acquireAndCancelAfter(justInTime)
+		s.wantStalled(0, "after the second request")
 	})
-	runStallTest(t, "a request in flight after an old failure", func(s *stallTest) {
-		s.refusedFor(0)
-		time.Sleep(time.Minute)
-		s.set(neverReply)
+	runStallTest(t, "a request in flight continues an old failure only once it is late", func(s *stallTest) {
+		const idle = time.Minute
+		s.sendFailingRequest()
+		time.Sleep(idle)
+		s.setServer(neverReply)
 		go s.lock("a").Acquire(s.Context())
-		time.Sleep(stallTimeout - 1)
-		s.want(0, "while a reply is not late")
+		time.Sleep(justInTime)
+		s.wantStalled(0, "before the reply is late")
 		time.Sleep(time.Nanosecond)
-		s.want(time.Minute+stallTimeout, "once it is")
+		s.wantStalled(idle+stallTimeout, "once the reply is late")
 	})
-	runStallTest(t, "waiters", func(s *stallTest) {
+	runStallTest(t, "waits for holders in other processes and in this one do not count", func(s *stallTest) {
+		const timeout = time.Hour
 		s.holdElsewhere("taken")
-		acquire(s.T, s.lock("a"))
+		s.acquireAndKeep("a")
 		for _, name := range []string{"taken", "taken", "a"} {
-			go core.Within(s.lock(name), time.Hour).Acquire(s.Context())
+			go s.acquireWithTimeout(s.lock(name), timeout)
 		}
-		time.Sleep(time.Hour - 1)
-		s.want(0, "during the waits")
+		time.Sleep(timeout - time.Nanosecond)
+		s.wantStalled(0, "during the waits")
 		time.Sleep(time.Nanosecond)
-		s.want(0, "after them")
+		s.wantStalled(0, "after they have timed out")
 	})
 }
 
+// Activity.Stalled says for how long the backend has left requests unanswered. If an outage begins after a long wait
+// for a holder, only the outage counts.
 func TestAWaitForAHolderIsNoPartOfAStall(t *testing.T) {
-	runStallTest(t, "at the backend", func(s *stallTest) {
+	const waitForHolder = time.Hour
+	runStallTest(t, "a holder in another process", func(s *stallTest) {
+		const (
+			outage       = 20 * time.Second
+			longestPause = time.Second // between two requests of a wait
+		)
 		s.holdElsewhere("taken")
 		go s.lock("taken").Acquire(s.Context())
-		go s.lock("taken").Acquire(s.Context())
-		time.Sleep(time.Hour)
-		s.set(refuse)
-		time.Sleep(20 * time.Second)
-		s.wantBetween(18*time.Second, 20*time.Second, "in the outage")
-		s.set(reply)
-		time.Sleep(2 * time.Second)
-		s.want(0, "after it")
+		go s.lock("taken").Acquire(s.Context()) // This one queues behind the first.
+		time.Sleep(waitForHolder)
+
+		s.setServer(refuseConnection)
+		time.Sleep(outage)
+		// Up to one pause at each end of the outage has no request.
+		s.wantStalledBetween(outage-2*longestPause, outage, "in the outage")
+
+		s.setServer(replyNormally)
+		time.Sleep(2 * longestPause)
+		s.wantStalled(0, "after the outage")
 	})
-	runStallTest(t, "in the local queue", func(s *stallTest) {
+	runStallTest(t, "a holder in this process", func(s *stallTest) {
+		const silence = time.Second
 		h := acquire(s.T, s.lock("a"))
 		go s.lock("a").Acquire(s.Context())
-		time.Sleep(time.Hour)
-		s.f.onClaim = neverReply
-		_ = h.Release(s.Context())
-		time.Sleep(time.Second)
-		s.want(time.Second, "a second after its turn has come")
+		time.Sleep(waitForHolder)
+
+		s.f.onClaim = neverReply   // Releases still work.
+		_ = h.Release(s.Context()) // Now the waiter sends its first request.
+		time.Sleep(silence)
+		s.wantStalled(silence, "after the release")
 	})
-	runStallTest(t, "that ends in the outage", func(s *stallTest) {
+	runStallTest(t, "a wait that times out after an outage has begun", func(s *stallTest) {
+		const (
+			outage    = time.Second
+			remaining = time.Second // of the wait, after the last failed request
+		)
 		s.holdElsewhere("taken")
-		go core.Within(s.e.NewLock("taken", blockingClaimer{fakeClaimer{s.f, "taken"}}), time.Hour).Acquire(s.Context())
-		time.Sleep(time.Hour - 2*time.Second)
-		s.refusedFor(time.Second)
-		time.Sleep(time.Second)
-		s.want(time.Second, "after the wait")
+		// This wait blocks at the server, and sends no further requests.
+		go s.acquireWithTimeout(s.e.NewLock("taken", blockingClaimer{fakeClaimer{s.f, "taken"}}), waitForHolder)
+		time.Sleep(waitForHolder - outage - remaining)
+
+		s.stallFor(outage)
+		time.Sleep(remaining)
+		s.wantStalled(outage, "after the wait has timed out")
 	})
 }
 
-// A blockingClaimer waits at the server until its context ends.
+// A blockingClaimer reports a holder, and then waits at the server until its context ends.
 type blockingClaimer struct{ fakeClaimer }
 
 func (blockingClaimer) Wait(ctx context.Context, busy func(error)) (Claim, error) {
@@ -267,111 +347,145 @@ func (blockingClaimer) Wait(ctx context.Context, busy func(error)) (Claim, error
 	return nil, neverReply(ctx)
 }
 
-// An acquire whose own server is silent counts only while it lasts, because others have had replies since.
+// Activity.Stalled says for how long the backend has left requests unanswered. If one server of a cluster is silent,
+// the oldest acquire that waits for it counts although other servers reply, but only for as long as it lasts.
 func TestAStallOfOneServerAmongOthers(t *testing.T) {
 	runStallTest(t, "", func(s *stallTest) {
-		silent := &fakeBackend{onClaim: neverReply}
-		go core.Within(silent.lock(s.e, "a"), time.Minute).Acquire(s.Context())
-		time.Sleep(20 * time.Second)
-		go core.Within(silent.lock(s.e, "b"), 40*time.Second).Acquire(s.Context())
+		const (
+			secondStartsAt = 20 * time.Second
+			bothEndAt      = time.Minute
+			shortOutage    = time.Second
+		)
+		silentServer := &fakeBackend{onClaim: neverReply}
+		start := time.Now()
+		go s.acquireWithTimeout(silentServer.lock(s.e, "a"), bothEndAt)
+		time.Sleep(secondStartsAt)
+		go s.acquireWithTimeout(silentServer.lock(s.e, "b"), bothEndAt-secondStartsAt)
 		time.Sleep(time.Second)
+
+		// The other server first replies, and then has an outage of its own.
 		_ = acquire(s.T, s.lock("c")).Release(s.Context())
-		s.want(21*time.Second, "after a reply of another server")
-		s.refusedFor(time.Second)
-		s.want(22*time.Second, "beside a shorter stall")
-		time.Sleep(38 * time.Second)
-		s.want(time.Second, "after the acquires have ended")
+		s.wantStalled(time.Since(start), "after a reply of the other server")
+		s.stallFor(shortOutage)
+		s.wantStalled(time.Since(start), "during a shorter outage of the other server")
+
+		time.Sleep(bothEndAt - time.Since(start))
+		s.wantStalled(shortOutage, "after the acquires on the silent server have ended")
 	})
 }
 
+// Activity.Stalled says for how long the backend has left requests unanswered. It counts from the request that was
+// sent first, even if later requests fail sooner.
 func TestAStallBeginsWithTheEarliestRequest(t *testing.T) {
 	runStallTest(t, "", func(s *stallTest) {
-		silent := &fakeBackend{onClaim: neverReply}
-		go core.Within(silent.lock(s.e, "a"), 5*time.Second).Acquire(s.Context())
+		const firstTimeout = 5 * time.Second
+		silentServer := &fakeBackend{onClaim: neverReply}
+		go s.acquireWithTimeout(silentServer.lock(s.e, "a"), firstTimeout)
+
+		// Two later requests fail while the first one hangs.
 		time.Sleep(time.Second)
-		s.refusedFor(time.Second)
+		s.stallFor(time.Second)
+
 		time.Sleep(time.Minute)
-		s.want(5*time.Second, "after a later request has failed first")
+		s.wantStalled(firstTimeout, "after all requests have failed")
 	})
 }
 
-// A partlyDown renewer renews only the claim of one name.
+// A partlyDown renewer renews only the lock with the name up. The servers of the other locks refuse connections.
 type partlyDown struct{ up string }
 
-func (p partlyDown) Renew(ctx context.Context, claims []Claim) (errs []error) {
-	for _, c := range claims {
-		if errs = append(errs, nil); c.(*fakeClaim).name != p.up {
-			errs[len(errs)-1] = refuse(ctx)
+func (p partlyDown) Renew(ctx context.Context, claims []Claim) []error {
+	errs := make([]error, len(claims))
+	for i, c := range claims {
+		if c.(*fakeClaim).name != p.up {
+			errs[i] = refuseConnection(ctx)
 		}
 	}
 	return errs
 }
 
+// Activity.Stalled says for how long the backend has left requests unanswered. A batch of two renewals resets it if
+// either succeeds, as when one server of a cluster is down. The failed renewal does not begin a new stall.
 func TestOneRenewedClaimIsAReply(t *testing.T) {
-	for _, up := range []string{"a", "b"} {
-		runStallTest(t, up, func(s *stallTest) {
-			holders := []lease.Holder{&hold{claim: &fakeClaim{name: "a"}}, &hold{claim: &fakeClaim{name: "b"}}}
-			s.refusedFor(time.Second)
-			s.e.cfg.Renewer = partlyDown{up}
-			s.e.renew(s.Context(), holders)
-			s.want(0, "after the renewal")
-			s.refusedFor(0)
-			s.want(0, "after a single refusal")
-			s.e.renew(s.Context(), holders)
+	for _, succeeding := range []string{"a", "b"} {
+		runStallTest(t, succeeding, func(s *stallTest) {
+			s.e.cfg.Renewer = partlyDown{up: succeeding}
+			renewBoth := func() {
+				s.e.renew(s.Context(), []lease.Holder{&hold{claim: &fakeClaim{name: "a"}}, &hold{claim: &fakeClaim{name: "b"}}})
+			}
+			s.stallFor(time.Second)
+			renewBoth()
+			s.wantStalled(0, "after the renewal")
+
+			// A single failed request begins a stall of length 0. It would be longer if it continued an earlier one.
+			s.sendFailingRequest()
+			s.wantStalled(0, "after one failed request")
+			renewBoth()
 			time.Sleep(time.Second)
-			s.refusedFor(0)
-			s.want(0, "after a refusal that follows the renewal")
+			s.sendFailingRequest()
+			s.wantStalled(0, "after a failed request that comes a second after a renewal")
 		})
 	}
 }
 
-// A distantClaimer is refused after a second. Its next request outlasts the caller.
+// A distantClaimer learns after roundTrip that the lock is held. Its next request outlasts the caller.
 type distantClaimer struct {
 	fakeClaimer
-	e *Engine
+	e         *Engine
+	roundTrip time.Duration
 }
 
 func (c distantClaimer) Wait(ctx context.Context, busy func(error)) (Claim, error) {
-	time.Sleep(time.Second)
+	time.Sleep(c.roundTrip)
 	c.e.Replied()
 	<-ctx.Done()
 	busy(nil)
 	return nil, core.ErrNotAcquired
 }
 
+// Activity.Stalled says for how long the backend has left requests unanswered. A distant server replies that the lock
+// is held, and the caller times out during the next request. That first reply must count, or a healthy server would look stalled.
 func TestARefusalIsAReplyAlthoughTheCallerGivesUp(t *testing.T) {
+	const (
+		roundTrip = time.Second
+		timeout   = 2 * roundTrip
+	)
 	for name, call := range map[string]func(ctx context.Context, s *stallTest){
-		"before the wait is reported": func(ctx context.Context, s *stallTest) {
-			_, _ = s.e.NewLock("a", distantClaimer{fakeClaimer{s.f, "a"}, s.e}).Acquire(ctx)
+		"the next request joins the server's queue": func(ctx context.Context, s *stallTest) {
+			claimer := distantClaimer{fakeClaimer: fakeClaimer{s.f, "a"}, e: s.e, roundTrip: roundTrip}
+			_, _ = s.e.NewLock("a", claimer).Acquire(ctx)
 		},
-		"while a try looks up the holder": func(ctx context.Context, s *stallTest) {
-			s.set(func(ctx context.Context) error {
+		"the next request looks up the holder for a try": func(ctx context.Context, s *stallTest) {
+			s.setServer(func(ctx context.Context) error {
 				<-ctx.Done()
 				return core.ErrNotAcquired
 			})
 			_, _ = s.lock("a").TryAcquire(ctx)
 		},
-		"during the second attempt": func(ctx context.Context, s *stallTest) {
-			s.set(func(context.Context) error {
-				time.Sleep(time.Second)
-				s.set(neverReply)
+		"the next request is a second attempt": func(ctx context.Context, s *stallTest) {
+			s.setServer(func(context.Context) error {
+				time.Sleep(roundTrip)
+				s.setServer(neverReply)
 				return core.ErrNotAcquired
 			})
 			_, _ = s.lock("a").Acquire(ctx)
 		},
 	} {
 		runStallTest(t, name, func(s *stallTest) {
-			for range 20 {
-				ctx, cancel := context.WithTimeout(s.Context(), 2*time.Second)
-				time.AfterFunc(time.Second/2, func() { s.e.Activity() }) // A collection sees the request in flight.
+			for range 20 { // A false stall would grow with each call.
+				ctx, cancel := context.WithTimeout(s.Context(), timeout)
+				// Reading the metrics while the first request is in flight records it as unanswered so far.
+				time.AfterFunc(roundTrip/2, func() { s.e.Activity() })
 				call(ctx, s)
 				cancel()
 			}
-			s.want(0, "after 20 calls")
+			s.wantStalled(0, "after the calls")
 		})
 	}
 }
 
+// A standby waits to take over from a holder, which may rightly take any time. Activity marks an Acquire with a context
+// from AsStandby as such, so that monitoring can tell it from a wait that is stuck.
 func TestAsStandby(t *testing.T) {
 	runStallTest(t, "", func(s *stallTest) {
 		s.holdElsewhere("taken")

@@ -14,17 +14,26 @@ func (b streamingBackend) RenewEach(ctx context.Context, claims []Claim, report 
 	report(RenewResults(b.Renew(ctx, claims))...)
 }
 
+// Activity.Stalled says for how long the backend has left requests unanswered. With a StreamingRenewer, a slow
+// renewal is not cancelled: it counts as unanswered from when it is overdue until its reply comes.
 func TestOverdueRenewalIsAStallUntilItsReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &fakeBackend{onRenew: func(ctx context.Context, _ int) error { return Sleep(ctx, leaseDuration*3/10) }}
+		const (
+			firstRenewal = leaseDuration / 3 // when the engine renews a lease
+			overdueAfter = leaseDuration / 4 // when it reports that the renewal has no reply
+			replyTime    = overdueAfter + leaseDuration/20
+		)
+		f := &fakeBackend{onRenew: func(ctx context.Context, _ int) error { return Sleep(ctx, replyTime) }}
 		e := f.engine(t, func(cfg *Config) { cfg.Renewer = streamingBackend{f} })
 		h := acquire(t, f.lock(e, "a"))
-		time.Sleep(leaseDuration/3 + leaseDuration/4)
+
+		time.Sleep(firstRenewal + overdueAfter)
 		synctest.Wait()
-		wantSame(t, "the stall while the reply is overdue", e.Activity().Stalled(), leaseDuration/4)
-		time.Sleep(leaseDuration / 20)
+		wantSame(t, "Stalled while the reply is overdue", e.Activity().Stalled(), overdueAfter)
+
+		time.Sleep(replyTime - overdueAfter)
 		synctest.Wait()
-		wantSame(t, "the stall after the reply", e.Activity().Stalled(), 0)
-		wantSame(t, "the release", h.Release(t.Context()), nil)
+		wantSame(t, "Stalled after the reply", e.Activity().Stalled(), 0)
+		wantSame(t, "the error of Release", h.Release(t.Context()), nil)
 	})
 }

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -23,6 +25,7 @@ func (c valueClaimer) Claim(context.Context) (Claim, error) { return &valueClaim
 
 func (c valueClaimer) ReadWord(ctx context.Context) (core.Value, error) { return c.read(ctx) }
 
+// A valueClaim writes the lock's value by the function of its valueClaimer.
 type valueClaim struct {
 	nopClaimer
 	w valueClaimer
@@ -30,6 +33,7 @@ type valueClaim struct {
 
 func (c *valueClaim) WriteWord(ctx context.Context, text string) error { return c.w.write(ctx, text) }
 
+// newValueLock returns a lock named "a", whose value w reads and writes, and its new engine.
 func newValueLock(t *testing.T, w valueClaimer) (*Engine, core.Lock) {
 	t.Helper()
 	e, err := New(Config{Backend: "test"})
@@ -40,135 +44,156 @@ func newValueLock(t *testing.T, w valueClaimer) (*Engine, core.Lock) {
 	return e, e.NewLock("a", w)
 }
 
-// Reads and writes retry after a transient error until the caller's context ends.
+// ReadValue and WriteValue retry through an outage. With a short deadline they return the backend's error and the
+// deadline. Without one they succeed soon after the server is back.
 func TestValueCallsRetryTransientErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		up := time.Now().Add(10 * time.Second)
-		outage := func() error {
-			if time.Now().Before(up) {
-				return MayPass(errUnreachable)
+		const (
+			outageLasts  = 10 * time.Second
+			longestPause = time.Second // of the engine, between two retries
+		)
+		var backAt time.Time
+		serverErr := func() error {
+			if time.Now().Before(backAt) {
+				return MayPass(errUnreachable) // It wraps errDown.
 			}
 			return nil
 		}
 		_, l := newValueLock(t, valueClaimer{
-			read:  func(context.Context) (core.Value, error) { return core.Value{Text: "x", Token: 1}, outage() },
-			write: func(context.Context, string) error { return outage() },
+			read:  func(context.Context) (core.Value, error) { return core.Value{Text: "x", Token: 1}, serverErr() },
+			write: func(context.Context, string) error { return serverErr() },
 		})
 		h := acquire(t, l)
-		for what, try := range map[string]func(context.Context) error{
-			"ReadValue":  func(ctx context.Context) error { _, err := core.ReadValue(ctx, l); return err },
+		defer h.Release(t.Context())
+		for op, call := range map[string]func(context.Context) error{
+			"ReadValue": func(ctx context.Context) error {
+				_, err := core.ReadValue(ctx, l)
+				return err
+			},
 			"WriteValue": func(ctx context.Context) error { return core.WriteValue(ctx, h, "x") },
 		} {
-			up = time.Now().Add(10 * time.Second)
-			brief, cancel := context.WithTimeout(t.Context(), time.Second)
-			err := try(brief)
+			backAt = time.Now().Add(outageLasts)
+
+			brief, cancel := context.WithTimeout(t.Context(), outageLasts/10)
+			err := call(brief)
 			cancel()
-			var e *core.Error
-			if !errors.Is(err, errDown) || !errors.Is(err, context.DeadlineExceeded) || !errors.As(err, &e) || e.Name != "a" {
-				t.Errorf("%s for a second: %v", what, err)
+			wantUnmarked(t, op+" with a deadline", err, errDown)
+			wantError(t, op+" with a deadline", err, context.DeadlineExceeded)
+			if named, ok := errors.AsType[*core.Error](err); !ok || named.Name != l.Name() {
+				t.Errorf("%s with a deadline: %v, want an *Error that names the lock", op, err)
 			}
-			if _, marked := errors.AsType[transientError](err); marked {
-				t.Errorf("%s: the error is still marked as transient", what)
-			}
-			if err := try(t.Context()); err != nil || time.Since(up) > time.Second {
-				t.Errorf("%s: %v, %v after the backend was back", what, err, time.Since(up))
+
+			wantSame(t, op+" without a deadline", call(t.Context()), nil)
+			if late := time.Since(backAt); late > longestPause {
+				t.Errorf("%s returned %v after the server was back, want at most %v", op, late, longestPause)
 			}
 		}
 	})
 }
 
-// A write that is in flight ends with its hold, and returns the hold's error and not
-// context.Canceled.
+// A WriteValue that hangs returns as soon as its lock is released or the provider is closed. Its error says which of
+// these happened, and is not the context.Canceled by which the engine has interrupted the request.
 func TestAWriteEndsWithItsHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for what, end := range map[string]struct {
-			by   func(*Engine, core.Handle)
-			want error
+		const endsAfter = time.Second
+		for name, c := range map[string]struct {
+			endLock func(*Engine, core.Handle)
+			want    error
 		}{
-			"release": {func(_ *Engine, h core.Handle) { _ = h.Release(context.Background()) }, core.ErrReleased},
-			"close":   {func(e *Engine, _ core.Handle) { _ = e.Close() }, core.ErrClosed},
+			"release": {endLock: func(_ *Engine, h core.Handle) { _ = h.Release(context.Background()) }, want: core.ErrReleased},
+			"close":   {endLock: func(e *Engine, _ core.Handle) { _ = e.Close() }, want: core.ErrClosed},
 		} {
-			e, l := newValueLock(t, valueClaimer{write: func(ctx context.Context, _ string) error { <-ctx.Done(); return ctx.Err() }})
+			e, l := newValueLock(t, valueClaimer{write: func(ctx context.Context, _ string) error { return neverReply(ctx) }})
 			h := acquire(t, l)
-			time.AfterFunc(time.Second, func() { end.by(e, h) })
+			time.AfterFunc(endsAfter, func() { c.endLock(e, h) })
 			start := time.Now()
 			err := core.WriteValue(t.Context(), h, "x")
-			if !errors.Is(err, end.want) || errors.Is(err, context.Canceled) || time.Since(start) != time.Second {
-				t.Errorf("%s: %v after %v", what, err, time.Since(start))
+			if !errors.Is(err, c.want) || errors.Is(err, context.Canceled) {
+				t.Errorf("%s: WriteValue returned %v, want %v and not Canceled", name, err, c.want)
 			}
+			wantSame(t, name+": the time that WriteValue took", time.Since(start), endsAfter)
 		}
 	})
 }
 
-// If the backend rejects a write with ErrLost, the hold is lost.
+// If the backend rejects a write because somebody else has the lock by now, the handle ends as lost at once.
 func TestRejectedWriteIsALoss(t *testing.T) {
 	_, l := newValueLock(t, valueClaimer{write: func(context.Context, string) error {
 		return fmt.Errorf("%w: a later one has been granted", core.ErrLost)
 	}})
 	h := acquire(t, l)
-	if err := core.WriteValue(t.Context(), h, "x"); !errors.Is(err, core.ErrLost) {
-		t.Errorf("WriteValue: %v", err)
-	}
-	select {
-	case <-h.Done():
-	default:
-		t.Error("Done is open")
-	}
-	if !errors.Is(h.Err(), core.ErrLost) {
-		t.Errorf("Err: %v", h.Err())
-	}
+	wantError(t, "WriteValue", core.WriteValue(t.Context(), h, "x"), core.ErrLost)
+	wantSame(t, "Done is closed", doneIsClosed(h), true)
+	wantError(t, "Err", h.Err(), core.ErrLost)
 }
 
+// On a backend that cannot store a value with a lock, such as the fake one, reads and writes return ErrUnsupported.
 func TestBackendWithoutValues(t *testing.T) {
-	f := &fakeBackend{}
-	l := f.lock(f.engine(t, nil), "a")
+	l := new(fakeBackend).lockOnNewEngine(t)
 	_, err := core.ReadValue(t.Context(), l)
-	for _, err := range []error{err, acquire(t, l).(core.WordWriter).WriteWord(t.Context(), "x")} {
-		if !errors.Is(err, errors.ErrUnsupported) {
-			t.Errorf("%v, want ErrUnsupported", err)
-		}
-	}
+	wantError(t, "the read", err, errors.ErrUnsupported)
+
+	h := acquire(t, l)
+	defer h.Release(t.Context())
+	err = h.(core.WordWriter).WriteWord(t.Context(), "x") // the method behind core.WriteValue
+	wantError(t, "the write", err, errors.ErrUnsupported)
 }
 
-// A value of MaxValue bytes is written, and the context of each request ends when it returns.
+// The context that the backend gets for a read or a write is cancelled when the call returns, so that it does not leak.
 func TestValueRequestsEndTheirContexts(t *testing.T) {
-	var reading, writing func() error
+	var readCtxErr, writeCtxErr func() error
 	_, l := newValueLock(t, valueClaimer{
-		read:  func(ctx context.Context) (core.Value, error) { reading = ctx.Err; return core.Value{}, nil },
-		write: func(ctx context.Context, _ string) error { writing = ctx.Err; return nil },
+		read: func(ctx context.Context) (core.Value, error) {
+			readCtxErr = ctx.Err
+			return core.Value{}, nil
+		},
+		write: func(ctx context.Context, _ string) error {
+			writeCtxErr = ctx.Err
+			return nil
+		},
 	})
 	h := acquire(t, l)
 	defer h.Release(t.Context())
-	if err := core.WriteValue(t.Context(), h, strings.Repeat("x", core.MaxValue)); err != nil || writing() == nil {
-		t.Errorf("WriteValue: %v, or its context has not ended", err)
-	}
-	if _, err := core.ReadValue(t.Context(), l); err != nil || reading() == nil {
-		t.Errorf("ReadValue: %v, or its context has not ended", err)
-	}
+
+	longestAllowed := strings.Repeat("x", core.MaxValue)
+	wantSame(t, "the error of WriteValue", core.WriteValue(t.Context(), h, longestAllowed), nil)
+	wantError(t, "the context of the write", writeCtxErr(), context.Canceled)
+
+	_, err := core.ReadValue(t.Context(), l)
+	wantSame(t, "the error of ReadValue", err, nil)
+	wantError(t, "the context of the read", readCtxErr(), context.Canceled)
 }
 
-// The reply to a write is lost. Its retry must not undo a concurrent write of the same hold.
+// The server applies the write of "a", but its reply is lost, so the engine repeats it. A concurrent write of "b" on
+// the same handle must wait for that retry, which would otherwise overwrite the newer value.
 func TestConcurrentWritesTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		applied := make(chan string, 10)
+		var mu sync.Mutex
+		var applied []string
 		_, l := newValueLock(t, valueClaimer{write: func(_ context.Context, text string) error {
-			if applied <- text; len(applied) == 1 {
+			mu.Lock()
+			defer mu.Unlock()
+			applied = append(applied, text)
+			if len(applied) == 1 {
 				return MayPass(errUnreachable)
 			}
 			return nil
 		}})
 		h := acquire(t, l)
 		defer h.Release(t.Context())
-		errs := make(chan error, 2)
+
+		var writers sync.WaitGroup
 		for _, text := range []string{"a", "b"} {
-			go func() { errs <- core.WriteValue(t.Context(), h, text) }()
+			writers.Go(func() {
+				if err := core.WriteValue(t.Context(), h, text); err != nil {
+					t.Errorf("WriteValue of %q: %v", text, err)
+				}
+			})
 			synctest.Wait()
 		}
-		if err := errors.Join(<-errs, <-errs); err != nil {
-			t.Fatal(err)
-		}
-		if got := <-applied + <-applied + <-applied; got != "aab" {
-			t.Errorf("the writes were applied in the order %q, want aab", got)
+		writers.Wait()
+		if want := []string{"a", "a", "b"}; !slices.Equal(applied, want) {
+			t.Errorf("the server applied %q, want %q", applied, want)
 		}
 	})
 }
@@ -186,23 +211,26 @@ func (c *swappingClaimer) SwapValue(ctx context.Context, _ string, _ uint64, _ s
 	return true
 }
 
+// SwapValue lets a job replace a lock's value without acquiring the lock. The engine passes on only valid UTF-8 of up
+// to MaxValue bytes, and nothing after Close. The backend of this test accepts every swap.
 func TestSwapValueTakesOnlyValidText(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := new(fakeBackend).engine(t, nil)
-		c := new(swappingClaimer)
-		offer := e.NewLock("a", c).(valueswap.Offer)
-		longest := strings.Repeat("x", core.MaxValue)
-		for text, want := range map[string]bool{longest: true, longest + "x": false, "\xff": false} {
-			if got := offer.SwapValue(t.Context(), "", 0, text); got != want {
-				t.Errorf("a swap of %d bytes returned %v", len(text), got)
-			}
+		e := new(fakeBackend).defaultEngine(t)
+		backend := new(swappingClaimer)
+		lock := e.NewLock("a", backend).(valueswap.Offer)
+		swap := func(text string) bool {
+			var old core.Value
+			return lock.SwapValue(t.Context(), old.Text, old.Token, text)
 		}
-		if len(c.contexts) != 1 || c.contexts[0].Err() == nil {
-			t.Errorf("want one swap whose context has ended, got %v", c.contexts)
-		}
+		wantSame(t, "a swap of MaxValue bytes", swap(strings.Repeat("x", core.MaxValue)), true)
+		wantSame(t, "a swap of one byte more", swap(strings.Repeat("x", core.MaxValue+1)), false)
+		wantSame(t, "a swap of invalid UTF-8", swap("\xff"), false)
+
+		// Only the valid swap has reached the backend, and its context has not leaked.
+		wantSame(t, "swaps at the backend", len(backend.contexts), 1)
+		wantError(t, "the context of that swap", backend.contexts[0].Err(), context.Canceled)
+
 		e.Close()
-		if offer.SwapValue(t.Context(), "", 0, "x") {
-			t.Error("a swap has succeeded after Close")
-		}
+		wantSame(t, "a swap after Close", swap("x"), false)
 	})
 }

@@ -13,7 +13,8 @@ import (
 	"github.com/distlock/distlock-go/core/errclass"
 )
 
-// A replyingClaimer fails each claim with its reply, after a millisecond. Without a reply it grants the claim.
+// A replyingClaimer fails each claim with its reply, after a millisecond. Without a reply it grants the claim. It is
+// also an observer, which records EventDegraded and EventRecovered.
 type replyingClaimer struct {
 	nopClaimer
 	mu       sync.Mutex
@@ -41,19 +42,27 @@ func (c *replyingClaimer) Observe(_ context.Context, e core.Event) {
 	}
 }
 
-// replyFor sets the reply, and returns the number of requests that arrive within d.
-func (c *replyingClaimer) replyFor(d time.Duration, reply error) int {
+// replyFromNowOn sets the reply to all further requests.
+func (c *replyingClaimer) replyFromNowOn(reply error) {
 	c.mu.Lock()
+	defer c.mu.Unlock()
 	c.reply = reply
 	c.requests = 0
-	c.mu.Unlock()
+}
+
+// grantFromNowOn makes all further requests succeed.
+func (c *replyingClaimer) grantFromNowOn() { c.replyFromNowOn(nil) }
+
+// replyFor sets the reply, sleeps for d, and returns the number of requests that have arrived meanwhile. The reply stays set.
+func (c *replyingClaimer) replyFor(d time.Duration, reply error) int {
+	c.replyFromNowOn(reply)
 	time.Sleep(d)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.requests
 }
 
-// newHeldLock returns a lock that is held elsewhere.
+// newHeldLock returns a lock that is held elsewhere, and its backend, which is also the observer of its engine.
 func newHeldLock(t *testing.T) (core.Lock, *replyingClaimer) {
 	c := &replyingClaimer{reply: core.ErrNotAcquired}
 	e, err := New(Config{Backend: "test", Observer: c})
@@ -64,117 +73,144 @@ func newHeldLock(t *testing.T) (core.Lock, *replyingClaimer) {
 	return e.NewLock("a", c), c
 }
 
+// errorOf returns a backend's error of that class, without the mark of MayPass.
 func errorOf(class core.ErrorClass) error { return errclass.New(class, errors.New(string(class)), "") }
 
+// A wait that has found its lock held knows that its configuration was right. So it outlasts an outage, and errors
+// that an operator can fix, which the observer gets as EventDegraded and EventRecovered. Other errors end the wait.
 func TestWaitThatHasFoundAHolderOutlasts(t *testing.T) {
-	for _, test := range []struct {
-		err              error
-		outlasts, events bool
+	const episodes = 2 // how often the error comes and goes
+	degradedAndRecovered := slices.Repeat([]core.EventType{core.EventDegraded, core.EventRecovered}, episodes)
+	for _, c := range []struct {
+		err          error
+		wantAcquired bool
+		wantEvents   []core.EventType
 	}{
-		{errorOf(core.Denied), true, true},
-		{errorOf(core.Misconfigured), true, true},
-		{errorOf(core.Unsupported), true, true},
-		{errorOf(core.Unreachable), true, false},
-		{errorOf(core.Refused), false, false},
-		{errclass.Invalid("name"), false, false},
-		{core.ErrDeadlock, false, false},
+		{err: errorOf(core.Denied), wantAcquired: true, wantEvents: degradedAndRecovered},
+		{err: errorOf(core.Misconfigured), wantAcquired: true, wantEvents: degradedAndRecovered},
+		{err: errorOf(core.Unsupported), wantAcquired: true, wantEvents: degradedAndRecovered},
+		{err: errorOf(core.Unreachable), wantAcquired: true},
+		{err: errorOf(core.Refused), wantAcquired: false},
+		{err: errclass.Invalid("name"), wantAcquired: false},
+		{err: core.ErrDeadlock, wantAcquired: false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			l, c := newHeldLock(t)
+			l, server := newHeldLock(t)
 			result := make(chan error, 1)
 			go func() { result <- core.Do(t.Context(), l, func(context.Context) error { return nil }) }()
-			time.Sleep(time.Second)
-			for _, reply := range []error{test.err, core.ErrNotAcquired, test.err, nil} {
-				c.replyFor(time.Minute, reply)
+			time.Sleep(time.Second) // The wait finds the holder.
+
+			// The first episode ends with the lock still held, and the second with a grant.
+			server.replyFor(time.Minute, c.err)
+			server.replyFor(time.Minute, core.ErrNotAcquired)
+			server.replyFor(time.Minute, c.err)
+			server.grantFromNowOn()
+
+			if err := <-result; (err == nil) != c.wantAcquired {
+				t.Errorf("after %v the wait returned %v; want success: %v", c.err, err, c.wantAcquired)
 			}
-			if err := <-result; (err == nil) != test.outlasts {
-				t.Errorf("after %v the wait returned %v", test.err, err)
-			}
-			var want []core.EventType
-			if test.events {
-				want = slices.Repeat([]core.EventType{core.EventDegraded, core.EventRecovered}, 2)
-			}
-			if !slices.Equal(c.events, want) {
-				t.Errorf("after %v the events are %v", test.err, c.events)
+			if !slices.Equal(server.events, c.wantEvents) {
+				t.Errorf("after %v the events are %v, want %v", c.err, server.events, c.wantEvents)
 			}
 		})
 	}
 }
 
-// The waiters keep their order and send the requests of one, even when the first gives up. A new call fails.
+// Many goroutines of one process wait for a held lock, when the server begins to refuse logins (a "mistake", see
+// core.IsMistake). They go on waiting, keep their order, and send only as many requests as a single waiter would.
 func TestCrowdWaitsOutAMistake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, c := newHeldLock(t)
-		var crowd sync.WaitGroup
-		crowd.Go(func() {
-			_, err := core.Within(l, 10*time.Second).Acquire(t.Context())
-			if !core.IsMistake(err) || !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("the wait that has timed out returned %v", err)
-			}
-		})
+		const (
+			waiters      = 100
+			refusalLasts = 1000 * time.Second
+			longestPause = 2 * time.Second // of the engine after a refused login; jitter takes up to half off
+			minRequests  = int(refusalLasts / longestPause)
+			maxRequests  = int(refusalLasts / (longestPause / 2))
+		)
+		l, server := newHeldLock(t)
+		var all sync.WaitGroup
 		var order []int
-		for i := range 100 {
-			synctest.Wait()
-			crowd.Go(func() {
-				_ = core.Do(t.Context(), l, func(context.Context) error { order = append(order, i); return nil })
+		startWaiter := func(ctx context.Context, number int) {
+			all.Go(func() {
+				_ = core.Do(ctx, l, func(context.Context) error {
+					order = append(order, number)
+					return nil
+				})
 			})
+			synctest.Wait()
 		}
-		time.Sleep(time.Second)
-		if n := c.replyFor(1000*time.Second, errorOf(core.Denied)); n < 500 || n > 1000 {
-			t.Errorf("%d requests in 1,000 s", n)
+
+		// The first in line times out early in the refusals, so that the next must take over.
+		impatient := startAcquire(t.Context(), core.Within(l, 10*time.Second))
+		for i := range waiters {
+			startWaiter(t.Context(), i)
 		}
+		time.Sleep(time.Second) // They find the holder.
+		if n := server.replyFor(refusalLasts, errorOf(core.Denied)); n < minRequests || n > maxRequests {
+			t.Errorf("%d requests in %v, want %d to %d", n, refusalLasts, minRequests, maxRequests)
+		}
+		if err := <-impatient; !core.IsMistake(err) || !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("the wait that timed out returned %v, want the refused login and the deadline", err)
+		}
+
+		// A new call has never reached the server, and so fails at once. A standby that has reached it before joins the line.
 		start := time.Now()
 		if _, err := core.Within(l, time.Minute).Acquire(t.Context()); !core.IsMistake(err) || time.Since(start) > 0 {
-			t.Errorf("a new call returned %v after %v", err, time.Since(start))
+			t.Errorf("a new call returned %v after %v, want the refused login at once", err, time.Since(start))
 		}
-		crowd.Go(func() {
-			_ = core.Do(AsReturningStandby(t.Context()), l, func(context.Context) error { order = append(order, 100); return nil })
-		})
-		synctest.Wait()
-		c.replyFor(0, nil)
-		crowd.Wait()
-		if len(order) != 101 || !slices.IsSorted(order) {
-			t.Errorf("the order is %v", order)
+		startWaiter(AsReturningStandby(t.Context()), waiters)
+
+		server.grantFromNowOn()
+		all.Wait()
+		if len(order) != waiters+1 || !slices.IsSorted(order) {
+			t.Errorf("the lock went to %v, want the %d waiters in order, and then the standby", order, waiters)
 		}
 	})
 }
 
+// If the server refuses the login from the start, the configuration is probably wrong. Each of many concurrent
+// acquires then fails with that error (a "mistake", see core.IsMistake), and none waits until its deadline.
 func TestCrowdFailsAtItsFirstContact(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, c := newHeldLock(t)
-		c.replyFor(0, errorOf(core.Denied))
-		var crowd sync.WaitGroup
+		l, server := newHeldLock(t)
+		server.replyFromNowOn(errorOf(core.Denied))
+		var callers sync.WaitGroup
 		for range 10 {
-			crowd.Go(func() {
-				if _, err := core.Within(l, time.Second).Acquire(t.Context()); !core.IsMistake(err) || errors.Is(err, context.DeadlineExceeded) {
-					t.Errorf("Acquire returned %v", err)
+			callers.Go(func() {
+				_, err := core.Within(l, time.Second).Acquire(t.Context())
+				if !core.IsMistake(err) || errors.Is(err, context.DeadlineExceeded) {
+					t.Errorf("Acquire returned %v, want the refused login, before the deadline", err)
 				}
 			})
 		}
-		crowd.Wait()
+		callers.Wait()
 	})
 }
 
+// An Acquire outlasts a refused login only if it has reached the server before. Calls that share a context from
+// AsWait count as one wait for that rule, so an earlier TryAcquire that found the lock held is enough.
 func TestTryAndWaitShareTheirContact(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, c := newHeldLock(t)
+		l, server := newHeldLock(t)
 		ctx := AsWait(t.Context())
-		_, _ = l.TryAcquire(ctx)
-		c.replyFor(0, errorOf(core.Denied))
+		_, err := l.TryAcquire(ctx)
+		wantError(t, "the first TryAcquire", err, core.ErrNotAcquired)
+
+		server.replyFromNowOn(errorOf(core.Denied))
 		if _, err := l.TryAcquire(ctx); !core.IsMistake(err) {
-			t.Errorf("a second try returned %v", err)
+			t.Errorf("the second TryAcquire returned %v, want the refused login, because a try never retries", err)
 		}
 		if _, err := core.Within(l, time.Minute).Acquire(ctx); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("the wait returned %v", err)
+			t.Errorf("Acquire returned %v, want it to retry until its deadline", err)
 		}
 	})
 }
 
+// IsWait tells a backend that the caller of a TryAcquire will go on to wait. Only AsWait sets that mark. A callback for
+// the reasons of a wait does not, and AsStandby neither sets nor removes it.
 func TestOnlyAsWaitMakesATryPartOfAWait(t *testing.T) {
-	if IsWait(context.WithValue(t.Context(), core.EventWaiting, func(error) {})) {
-		t.Error("a callback marks a wait")
-	}
-	if IsWait(AsStandby(t.Context())) || !IsWait(AsStandby(AsWait(t.Context()))) {
-		t.Error("AsStandby changes the mark of a wait")
-	}
+	withCallback := context.WithValue(t.Context(), core.EventWaiting, func(error) {})
+	wantSame(t, "IsWait with a callback", IsWait(withCallback), false)
+	wantSame(t, "IsWait after AsStandby", IsWait(AsStandby(t.Context())), false)
+	wantSame(t, "IsWait after AsWait and AsStandby", IsWait(AsStandby(AsWait(t.Context()))), true)
 }
