@@ -13,44 +13,6 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
-// defaultEngine returns an engine on f with the default settings. It is closed when the test ends.
-func (f *fakeBackend) defaultEngine(t *testing.T) *Engine { return f.engine(t, nil) }
-
-// lockOnNewEngine returns the lock "a" of a new engine with the default settings.
-func (f *fakeBackend) lockOnNewEngine(t *testing.T) core.Lock { return f.lock(f.defaultEngine(t), "a") }
-
-// deleteOnServer removes a lock from the fake server without telling its holder.
-func (f *fakeBackend) deleteOnServer(name string) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	delete(f.owners, name)
-}
-
-// onEachEvent configures an observer that calls observe.
-func onEachEvent(observe func(core.Event)) func(*Config) {
-	return func(c *Config) {
-		c.Observer = core.ObserverFunc(func(_ context.Context, ev core.Event) { observe(ev) })
-	}
-}
-
-// succeedAfter returns a hook for a fakeBackend that delays each request by d, even if its context ends.
-func succeedAfter(d time.Duration) func(context.Context) error {
-	return func(context.Context) error {
-		time.Sleep(d)
-		return nil
-	}
-}
-
-// doneIsClosed reports whether the channel of h.Done is closed, without waiting.
-func doneIsClosed(h core.Handle) bool {
-	select {
-	case <-h.Done():
-		return true
-	default:
-		return false
-	}
-}
-
 // Release closes Done before it sends its request, so that work which watches Done is told to stop before anybody
 // else can get the lock.
 func TestDoneIsClosedBeforeTheBackendIsAsked(t *testing.T) {
@@ -287,7 +249,8 @@ func TestEvents(t *testing.T) {
 		const (
 			waitTimeout  = time.Second
 			firstRenewal = leaseDuration / 3 // when the engine renews a lease
-			tokenStep    = 10                // the fake backend's tokens are 10, 20, and so on
+			firstToken   = fakeTokenStep     // of the fake backend
+			secondToken  = 2 * fakeTokenStep
 		)
 		f := &fakeBackend{}
 		var mu sync.Mutex
@@ -306,7 +269,7 @@ func TestEvents(t *testing.T) {
 			t.Errorf("Acquire: %v, want ErrNotAcquired and the context's error", err)
 		}
 		want := []core.Event{
-			{Type: core.EventAcquired, Token: tokenStep},
+			{Type: core.EventAcquired, Token: firstToken},
 			{Type: core.EventWaiting},
 			{Type: core.EventNotAcquired, Duration: waitTimeout},
 		}
@@ -316,8 +279,8 @@ func TestEvents(t *testing.T) {
 		synctest.Wait()
 		first.Release(t.Context())
 		want = append(want,
-			core.Event{Type: core.EventRenewed, Token: tokenStep},
-			core.Event{Type: core.EventReleased, Token: tokenStep, Duration: firstRenewal})
+			core.Event{Type: core.EventRenewed, Token: firstToken},
+			core.Event{Type: core.EventReleased, Token: firstToken, Duration: firstRenewal})
 
 		// The backend reports that the next holder has lost the lock.
 		second := acquire(t, f.lock(e, "a"))
@@ -325,8 +288,8 @@ func TestEvents(t *testing.T) {
 		<-second.Done()
 		synctest.Wait()
 		want = append(want,
-			core.Event{Type: core.EventAcquired, Token: 2 * tokenStep},
-			core.Event{Type: core.EventLost, Token: 2 * tokenStep})
+			core.Event{Type: core.EventAcquired, Token: secondToken},
+			core.Event{Type: core.EventLost, Token: secondToken})
 
 		mu.Lock()
 		defer mu.Unlock()
@@ -470,7 +433,7 @@ func TestAReleaseIsBoundedOnlyIfItMustBe(t *testing.T) {
 // Neither the first nor a second Release leaves the handle's internal mutex locked, which would block all later calls.
 func TestRepeatedReleaseUnlocksTheMutex(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := acquire(t, (&fakeBackend{}).lockOnNewEngine(t)).(*handle)
+		h := acquire(t, new(fakeBackend).lockOnNewEngine(t)).(*handle)
 		for range 2 {
 			if err := h.Release(t.Context()); err != nil {
 				t.Errorf("Release: %v", err)

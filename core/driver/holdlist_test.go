@@ -63,7 +63,7 @@ func TestEngineListsItsHolds(t *testing.T) {
 	}
 }
 
-// A bareClaim hides the optional methods of a fakeClaim.
+// A bareClaim hides the optional methods of a fakeClaim, by methods of the same names that fit no interface.
 type bareClaim struct{ *fakeClaim }
 
 func (b bareClaim) Lease()   {}

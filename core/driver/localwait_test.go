@@ -77,13 +77,14 @@ func TestCloseEndsALocalWaitAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{onRelease: func(ctx context.Context) error { return Sleep(ctx, time.Second) }}
 		e := f.defaultEngine(t)
-		h := acquire(t, f.lock(e, "a"))
-		waits := startAcquire(t.Context(), f.lock(e, "a"))
-		go h.Release(t.Context())
+		holder := acquire(t, f.lock(e, "a"))
+		waiter := startAcquire(t.Context(), f.lock(e, "a"))
+		go holder.Release(t.Context())
 		synctest.Wait()
+
 		start := time.Now()
 		go e.Close()
-		if err := <-waits; !errors.Is(err, core.ErrClosed) || time.Since(start) != 0 {
+		if err := <-waiter; !errors.Is(err, core.ErrClosed) || time.Since(start) != 0 {
 			t.Errorf("the waiter got %v after %v, want ErrClosed at once", err, time.Since(start))
 		}
 	})

@@ -3,7 +3,6 @@ package driver
 import (
 	"context"
 	"errors"
-	"runtime"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -189,8 +188,7 @@ func TestEveryCloseWaits(t *testing.T) {
 		const releaseTakes = time.Second
 		f := &fakeBackend{onRelease: succeedAfter(releaseTakes)}
 		e := f.defaultEngine(t)
-		h := acquire(t, f.lock(e, "a"))
-		defer runtime.KeepAlive(h) // The release is left to Close.
+		holdUntilCleanup(t, f.lock(e, "a")) // The release is left to Close.
 		start := time.Now()
 		go e.Close()
 		synctest.Wait()
@@ -207,8 +205,7 @@ func TestCloseTimesOutIfTheServerIsUnreachable(t *testing.T) {
 		const releaseTimeout = 5 * time.Second // the default of Config.ReleaseTimeout
 		f := &fakeBackend{onRelease: neverReply}
 		e := f.defaultEngine(t)
-		h := acquire(t, f.lock(e, "a"))
-		defer runtime.KeepAlive(h) // The release is left to Close.
+		holdUntilCleanup(t, f.lock(e, "a")) // The release is left to Close.
 		start := time.Now()
 		e.Close()
 		wantSame(t, "the time that Close took", time.Since(start), releaseTimeout)

@@ -3,7 +3,6 @@ package driver
 import (
 	"context"
 	"errors"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -80,12 +79,6 @@ func (s *stallTest) acquireAndCancelAfter(d time.Duration) {
 	defer cancel()
 	time.AfterFunc(d, cancel)
 	_, _ = s.lock("a").Acquire(ctx)
-}
-
-// acquireAndKeep acquires a lock, and holds it until the test ends.
-func (s *stallTest) acquireAndKeep(name string) {
-	h := acquire(s.T, s.lock(name))
-	s.Cleanup(func() { _ = h.Release(context.Background()) })
 }
 
 // acquireWithTimeout makes an acquire that is expected to time out.
@@ -171,7 +164,7 @@ func (silentValue) ReadWord(ctx context.Context) (core.Value, error) {
 func TestEachKindOfReplyEndsAStall(t *testing.T) {
 	const outage = time.Second
 	for name, getReply := range map[string]func(s *stallTest, held core.Handle){
-		"a grant":               func(s *stallTest, _ core.Handle) { s.acquireAndKeep("b") },
+		"a grant":               func(s *stallTest, _ core.Handle) { holdUntilCleanup(s.T, s.lock("b")) },
 		"a try finds a holder":  func(s *stallTest, _ core.Handle) { _, _ = s.lock("taken").TryAcquire(s.Context()) },
 		"a wait finds a holder": func(s *stallTest, _ core.Handle) { go s.lock("taken").Acquire(s.Context()) },
 		"a release":             func(s *stallTest, held core.Handle) { _ = held.Release(s.Context()) },
@@ -179,8 +172,7 @@ func TestEachKindOfReplyEndsAStall(t *testing.T) {
 	} {
 		runStallTest(t, name, func(s *stallTest) {
 			s.holdElsewhere("taken")
-			held := acquire(s.T, s.lock("a"))
-			defer runtime.KeepAlive(held)
+			held := holdUntilCleanup(s.T, s.lock("a"))
 			s.stallFor(outage)
 			s.setServer(replyNormally)
 			s.wantStalled(outage, "before the reply")
@@ -215,8 +207,7 @@ func TestWhatIsNoReplyLeavesAStall(t *testing.T) {
 		},
 	} {
 		runStallTest(t, name, func(s *stallTest) {
-			held := acquire(s.T, s.lock("a"))
-			defer runtime.KeepAlive(held)
+			held := holdUntilCleanup(s.T, s.lock("a"))
 			s.stallFor(outage) // The server stays down.
 			cause(s, held)
 			s.wantStalled(outage, "afterwards")
@@ -278,7 +269,7 @@ func TestNoStallOnAHealthyBackend(t *testing.T) {
 	runStallTest(t, "waits for holders in other processes and in this one do not count", func(s *stallTest) {
 		const timeout = time.Hour
 		s.holdElsewhere("taken")
-		s.acquireAndKeep("a")
+		holdUntilCleanup(s.T, s.lock("a"))
 		for _, name := range []string{"taken", "taken", "a"} {
 			go s.acquireWithTimeout(s.lock(name), timeout)
 		}
