@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
-	"database/sql/driver"
+	sqldriver "database/sql/driver"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/record"
 )
 
@@ -95,9 +96,7 @@ func (e *executor) read(ctx context.Context, f func(session) error) error {
 		if conflicted, err := e.do(ctx, reading, f); !conflicted {
 			return err
 		}
-		select {
-		case <-time.After(rand.N(pause)):
-		case <-ctx.Done():
+		if driver.Sleep(ctx, rand.N(pause)) != nil {
 			return errConflict
 		}
 	}
@@ -178,7 +177,7 @@ func (e *executor) needsNewConn(err error) bool {
 	case noPermission:
 		return codeOf(err) == "1820" // The session has begun with an expired password.
 	}
-	return errors.Is(err, driver.ErrBadConn)
+	return errors.Is(err, sqldriver.ErrBadConn)
 }
 
 // runOnce borrows a connection, runs a request on it, and gives it back.
@@ -199,7 +198,7 @@ func (e *executor) runOnce(ctx context.Context, kind requestKind, f func(session
 	settingsChanged := false // The program must not get its connection back with other settings.
 	defer func() {
 		needsRollback := err != nil && kind.mayBeginTransaction()
-		e.endUse(conn, began, err, settingsChanged || needsRollback)
+		e.endUse(ctx, conn, began, err, settingsChanged || needsRollback)
 	}()
 
 	if c.sql == nil && kind.needsTable() { // No request has located the table yet.
@@ -231,14 +230,14 @@ func (e *executor) adaptsSession(kind requestKind) bool {
 
 // endUse returns a connection to the pool, or closes it. Its request has run since began, and has ended with err. dirty
 // says that the request has left a transaction open, or settings changed.
-func (e *executor) endUse(conn *borrowedConn, began time.Time, err error, dirty bool) {
+func (e *executor) endUse(ctx context.Context, conn *borrowedConn, began time.Time, err error, dirty bool) {
 	discard := dirty || e.address.needsRoom() || e.needsNewConn(err)
 	if discard {
 		discardConn(conn.Conn)
 	}
 	replied := err == nil || isServerError(err)
 	if replied && !discard {
-		e.pool.put(conn, time.Since(began))
+		e.pool.put(conn, time.Since(began), record.IsRenewal(ctx))
 	} else {
 		e.pool.giveBack(conn)
 	}
@@ -307,6 +306,6 @@ func discardConn(conn *sql.Conn) {
 			defer cancel()
 			_ = c.Close(ctx)
 		}
-		return driver.ErrBadConn
+		return sqldriver.ErrBadConn
 	})
 }

@@ -35,6 +35,10 @@ type fetch struct {
 
 // supply starts the fetches that the waiting requests need, and runs again while any of them waits. The caller holds p.mu.
 func (p *pool) supply() {
+	if len(p.requests) > 0 && p.reserved != nil { // See put.
+		p.serve(p.requests[0], p.reserved, nil)
+		p.reserved = nil
+	}
 	if len(p.requests) == 0 {
 		return
 	}

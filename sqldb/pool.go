@@ -242,8 +242,8 @@ func (p *pool) serve(req *connRequest, conn *borrowedConn, err error) {
 // slowReply is the round trip from which the pool reserves a connection even of a *sql.DB without a limit.
 const slowReply = 500 * time.Millisecond
 
-// put takes back a connection on which a request has got its reply, after that time.
-func (p *pool) put(conn *borrowedConn, took time.Duration) {
+// put takes back a connection on which a request has got its reply, after that time. renewal says that the request was one.
+func (p *pool) put(conn *borrowedConn, took time.Duration, renewal bool) {
 	p.mu.Lock()
 	defer p.unlock()
 	p.lastReply = time.Now()
@@ -252,6 +252,13 @@ func (p *pool) put(conn *borrowedConn, took time.Duration) {
 	// no query that already waits, so fetch a connection for that query.
 	if p.holds > 0 && p.adjustLimit(0) && p.ctx.Err() == nil {
 		p.startFetch(&fetch{req: &connRequest{ctx: p.ctx}})
+	}
+	// A renewal often reads and then writes. A further attempt that is logging in would take the connection in between, and
+	// repeat the read. So the connection is reserved, and that attempt gets it at the next call of supply.
+	attemptLogsIn := len(p.requests) > 0 && p.requests[0].renewal && p.requests[0].fetches > 0
+	if renewal && attemptLogsIn && p.holds > 0 && p.reserved == nil {
+		p.reserved = conn
+		return
 	}
 	p.keep(conn)
 }

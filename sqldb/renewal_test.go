@@ -51,15 +51,18 @@ type replyOrder struct {
 	names   []string
 }
 
-// send begins a request with that name, and returns when the request waits for its connection or its reply.
-func (o *replyOrder) send(ctx context.Context, name string) {
+// send sends requests with these names, each after the reply to the previous one. It returns when the first one waits for its
+// connection or its reply.
+func (o *replyOrder) send(ctx context.Context, names ...string) {
 	o.senders.Go(func() {
-		if err := execWithin(ctx, o.store, time.Minute); err != nil {
-			name = err.Error()
+		for _, name := range names {
+			if err := execWithin(ctx, o.store, time.Minute); err != nil {
+				name = err.Error()
+			}
+			o.mu.Lock()
+			o.names = append(o.names, name)
+			o.mu.Unlock()
 		}
-		o.mu.Lock()
-		defer o.mu.Unlock()
-		o.names = append(o.names, name)
 	})
 	synctest.Wait()
 }
@@ -89,5 +92,24 @@ func TestRenewalsGoFirst(t *testing.T) {
 		order.send(t.Context(), "third")
 		order.send(renewal, "renewal")
 		order.want(t, "first", "renewal", "second", "third")
+	})
+}
+
+// A renewal reads its row and then writes it. On a slow server, a second attempt of the renewal begins during the read. That attempt
+// must not take the only connection between the read and the write, or the renewal would start again and come too late.
+func TestARenewalKeepsItsConnectionForItsWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		renewal := renewalContext(t)
+		// The read is so slow that the second attempt has begun a login by its end.
+		server := &fakeServer{reply: 2*overdueAfter + 100*time.Millisecond}
+		s, _ := openStore(t, server, ownPool)
+		holdALock(t, s)
+		wantReplies(t, s, 1)            // That opens the connection.
+		server.login = 20 * time.Second // No further connection arrives in time.
+
+		order := replyOrder{store: s}
+		order.send(renewal, "read", "write")
+		order.send(renewal, "second attempt")
+		order.want(t, "read", "write", "second attempt")
 	})
 }

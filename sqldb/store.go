@@ -316,11 +316,9 @@ func (s *Store) Scan(ctx context.Context, after string, below uint64) (map[strin
 	return page, err
 }
 
-// A queryFunc returns the text of a query. The statements are known only once a request has located the table.
-type queryFunc func(*statements) string
-
-// records returns the rows of a query by their keys, and the clock of the last row.
-func (s *Store) records(ctx context.Context, text queryFunc, args ...any) (all map[string]record.Record, now time.Time, err error) {
+// records returns the rows of a query by their keys, and the clock of the last row. text returns the query, because the
+// statements are known only once a request has located the table.
+func (s *Store) records(ctx context.Context, text func(*statements) string, args ...any) (all map[string]record.Record, now time.Time, err error) {
 	err = s.read(ctx, func(c session) error {
 		all = make(map[string]record.Record)
 		return c.query(ctx, func(rows *sql.Rows) error {
