@@ -25,16 +25,39 @@ func row(work string, times ...int) compare.Row {
 	return r
 }
 
-func TestUpdate(t *testing.T) {
-	root := t.TempDir()
-	read := func(path ...string) string {
-		text, err := os.ReadFile(filepath.Join(path...))
-		require.NoError(t, err)
-		return string(text)
-	}
-	require.NoError(t, os.Mkdir(filepath.Join(root, "docs"), 0o700))
-	require.NoError(t, os.WriteFile(filepath.Join(root, "docs/benchmarks.md"), []byte(read("../../../docs/benchmarks.md")), 0o600))
+// read returns the text of a file.
+func read(t *testing.T, path ...string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(path...))
+	require.NoError(t, err)
+	return string(text)
+}
 
+// copyPages returns a directory with a copy of the pages that Update writes.
+func copyPages(t *testing.T) (root string) {
+	t.Helper()
+	root = t.TempDir()
+	require.NoError(t, os.Mkdir(filepath.Join(root, "docs"), 0o700))
+	for _, page := range []string{"README.md", "docs/benchmarks.md"} {
+		require.NoError(t, os.WriteFile(filepath.Join(root, page), []byte(read(t, "../../..", page)), 0o600))
+	}
+	return root
+}
+
+// The README has the times of the page's first table, and both say if a time is not steady.
+func TestTheREADMERepeatsTheHeadline(t *testing.T) {
+	root := copyPages(t)
+	unsteady := row("network-providers", 8000, 7000)
+	unsteady.Unsteady = true
+	require.NoError(t, Update(root, "redis", compare.Result{Rows: []compare.Row{row("network-providers", 4000, 6000, 5000)}}))
+	require.NoError(t, Update(root, "table", compare.Result{Rows: []compare.Row{unsteady}}))
+
+	assert.Contains(t, read(t, root, "README.md"), "| Redis | 4 ms | `<b>` | 5 ms |\n| SQL table (not steady) | 8 ms | `a` | 7 ms |\n")
+	assert.Contains(t, read(t, root, "docs/benchmarks.md"), "| SQL table (not steady) | 8 ms | `a` | 7 ms |")
+}
+
+func TestUpdate(t *testing.T) {
+	root := copyPages(t)
 	redis := []compare.Row{row("lone", 150, 200, 100), row("fleet", 50, 100, 200), row("hot", 105, 100, 200)}
 	require.NoError(t, Update(root, "redis", compare.Result{Run: report.Run{Commit: "0123abcd"}, Rows: redis}))
 	require.NoError(t, Update(root, "kubernetes", compare.Result{Rows: []compare.Row{row("lone", 1000), row("hot", 2500)}}))
@@ -42,7 +65,7 @@ func TestUpdate(t *testing.T) {
 	busy.Figures = append(busy.Figures, compare.Figure{Library: compare.Limit, Time: 5 * time.Millisecond})
 	require.NoError(t, Update(root, "mongodb", compare.Result{Rows: []compare.Row{busy, row("lone", 1100)}}))
 
-	page := read(root, "docs/benchmarks.md")
+	page := read(t, root, "docs/benchmarks.md")
 	assert.Contains(t, page, "Measured at commit 0123abcd on ")
 	assert.Contains(t, page, "faster in 1 measurements, within 5 % in 1, and slower in 1.\n")
 	assert.Contains(t, page, "| MongoDB | 5.5 ms | 5 ms | – | – | – |\n")
@@ -57,7 +80,7 @@ func TestUpdate(t *testing.T) {
 		} `xml:"rect"`
 		Texts []string `xml:"text"`
 	}
-	require.NoError(t, xml.Unmarshal([]byte(read(root, "docs/benchmarks.svg")), &svg))
+	require.NoError(t, xml.Unmarshal([]byte(read(t, root, "docs/benchmarks.svg")), &svg))
 	var classes []string
 	for _, bar := range svg.Bars {
 		classes = append(classes, bar.Class)

@@ -1,6 +1,6 @@
 //go:build linux
 
-// Package chart writes the results of package compare into docs/benchmarks.md and docs/benchmarks.svg.
+// Package chart writes the results of package compare into docs/benchmarks.md and docs/benchmarks.svg, and the headline into README.md.
 package chart
 
 import (
@@ -39,6 +39,9 @@ func Update(root, backend string, result compare.Result) error {
 		}
 	}
 	if err := report.UpdatePage(filepath.Join(root, "docs/benchmarks.md"), sections(panels)); err != nil {
+		return err
+	}
+	if err := report.UpdatePage(filepath.Join(root, "README.md"), map[string]string{"headline": headline(panels)}); err != nil {
 		return err
 	}
 	return os.WriteFile(filepath.Join(root, "docs/benchmarks.svg"), []byte(draw(panels)), 0o644)
@@ -121,9 +124,21 @@ func table(panels []panel, work string) *report.Table {
 		if ratio > 0 {
 			library, ratioText = "`"+best.Library+"`", formatRatio(ratio)
 		}
-		add(p.Title, report.Duration(row.Time(compare.Ours)), report.Duration(row.Time(compare.Limit)), library, report.Duration(best.Time), ratioText)
+		add(p.label(row), report.Duration(row.Time(compare.Ours)), report.Duration(row.Time(compare.Limit)), library, report.Duration(best.Time), ratioText)
 	}
 	return t
+}
+
+// headline returns the README's table: the first table of the page, for the backends that have another library.
+func headline(panels []panel) string {
+	t := report.Table{{"backend", compare.Ours, "fastest other library", "its time"}}
+	for _, p := range panels {
+		row := p.row("network-providers")
+		if best, ratio := row.BestPeer(); ratio > 0 {
+			t.Add(p.label(row), report.Duration(row.Time(compare.Ours)), "`"+best.Library+"`", report.Duration(best.Time))
+		}
+	}
+	return t.String()
 }
 
 // formatRatio makes a ratio bold if distlock is behind.
@@ -169,6 +184,14 @@ func (p panel) row(work string) compare.Row {
 		}
 	}
 	return compare.Row{}
+}
+
+// label returns the title of the backend for the line of a row, with a warning if the row's medians are not steady.
+func (p panel) label(row compare.Row) string {
+	if row.Unsteady {
+		return p.Title + " (not steady)"
+	}
+	return p.Title
 }
 
 // peers returns the names of the other libraries that were measured.

@@ -11,6 +11,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"runtime"
 	"slices"
@@ -90,8 +91,9 @@ func Backends() (all []Backend) {
 
 // A Method says how long to measure.
 type Method struct {
-	Rounds int
-	Round  time.Duration
+	Rounds    int
+	MaxRounds int // for a headline, which gets further rounds until its medians are steady
+	Round     time.Duration
 }
 
 // A Figure is the median of one library's rounds.
@@ -110,8 +112,9 @@ func (f Figure) IsPeer() bool { return f.Library != Ours && f.Library != Limit }
 
 // A Row has the figures of all libraries for one kind of work.
 type Row struct {
-	Work    string
-	Figures []Figure
+	Work     string
+	Figures  []Figure
+	Unsteady bool `json:",omitempty"` // the work is a headline, and MaxRounds were not enough
 }
 
 // Time returns the figure of a library, or 0 if the row has none.
@@ -185,7 +188,9 @@ func (m Method) Measure(ctx context.Context, d *backends.Deployment, w Work, lib
 	}
 
 	rounds := make([][]Figure, len(libraries))
-	for round := range 1 + m.Rounds {
+	isUnsteady := func() bool { return w.Headline && slices.ContainsFunc(rounds, hasUnsteadyMedian) }
+	needsMore := func(round int) bool { return round <= m.MaxRounds && isUnsteady() }
+	for round := 0; round <= m.Rounds || needsMore(round); round++ {
 		m := m
 		if round == 0 {
 			m.Round *= time.Duration(1 + w.warmUp)
@@ -203,6 +208,7 @@ func (m Method) Measure(ctx context.Context, d *backends.Deployment, w Work, lib
 		}
 	}
 	row.Work = w.Name
+	row.Unsteady = isUnsteady()
 	for i, library := range libraries {
 		row.Figures = append(row.Figures, Figure{
 			Library:     library.Name,
@@ -234,6 +240,26 @@ func (m Method) round(ctx context.Context, d *backends.Deployment, w Work, clien
 		f.ServerCPU = (d.CPU().Sum() - servers) / time.Duration(pairs)
 	}
 	return f, context.Cause(ctx)
+}
+
+// steadyWithin is by what share a steady median may differ from the one that endless rounds would give.
+const steadyWithin = 0.02
+
+// hasUnsteadyMedian reports whether the median time of the rounds is less certain than steadyWithin. Whatever the distribution
+// is, the true median lies within √n places of the middle of n sorted times, with a probability of about 95 %.
+func hasUnsteadyMedian(rounds []Figure) bool {
+	var times []float64
+	for _, f := range rounds {
+		times = append(times, f.Time.Seconds())
+	}
+	slices.Sort(times)
+	middle := len(times) / 2
+	places := int(math.Ceil(math.Sqrt(float64(len(times)))))
+	if middle+places >= len(times) { // So few rounds prove nothing.
+		return true
+	}
+	margin := steadyWithin * times[middle]
+	return times[middle-places] < times[middle]-margin || times[middle+places] > times[middle]+margin
 }
 
 func medianOf[T cmp.Ordered](rounds []Figure, field func(Figure) T) T {

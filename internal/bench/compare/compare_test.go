@@ -55,13 +55,56 @@ func TestABusyNameAcrossANetworkHasALimit(t *testing.T) {
 	limit, stop, err := startLimit(5*time.Millisecond, 1)
 	require.NoError(t, err)
 	defer stop()
-	w := withoutProxy(Works()[0])
+	w := withoutProxy(workNamed(t, "network-providers"))
 	row, err := Method{Rounds: 1, Round: 30 * time.Millisecond}.Measure(t.Context(), new(backends.Deployment), w, []Library{fake(Ours, 0), limit})
 	require.NoError(t, err)
 	assert.Greater(t, row.Time(Limit), w.Hold)
 	assert.Positive(t, row.OverLimit())
 	_, ratio := row.BestPeer()
 	assert.Zero(t, ratio, "the limit is no peer")
+}
+
+// A headline gets further rounds until its median is steady, and is marked if the last round is not enough. A round
+// measures 1 ms, or twice that if it stands for a time with other load on the machine.
+func TestAHeadlineIsRepeatedUntilItIsSteady(t *testing.T) {
+	const (
+		usualRounds = 11
+		maxRounds   = 50
+	)
+	for name, c := range map[string]struct {
+		isSlow       func(round int) bool
+		wantRounds   int
+		wantUnsteady bool
+	}{
+		"a quiet machine": {isSlow: func(int) bool { return false }, wantRounds: usualRounds},
+		// Of 21 sorted times, the middle one and the √21 ≈ 5 after it are the last before the 5 slow ones.
+		"load at first":     {isSlow: func(round int) bool { return round <= 5 }, wantRounds: 21},
+		"load that goes on": {isSlow: func(round int) bool { return round%2 == 0 }, wantRounds: maxRounds, wantUnsteady: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				rounds := -1 // Round 0 only warms up.
+				w := Work{Name: "headline", Headline: true, measure: func(*round, context.Context) time.Duration {
+					rounds++
+					if c.isSlow(rounds) {
+						return 2 * time.Millisecond
+					}
+					return time.Millisecond
+				}}
+				row, err := Method{Rounds: usualRounds, MaxRounds: maxRounds}.Measure(t.Context(), new(backends.Deployment), w, []Library{fake(Ours, 0)})
+				require.NoError(t, err)
+				assert.Equal(t, c.wantRounds, rounds)
+				assert.Equal(t, c.wantUnsteady, row.Unsteady)
+			})
+		})
+	}
+}
+
+func workNamed(t *testing.T, name string) Work {
+	t.Helper()
+	works, err := backends.Select(Works(), func(w Work) string { return w.Name }, name)
+	require.NoError(t, err)
+	return works[0]
 }
 
 func withoutProxy(w Work) Work {

@@ -69,6 +69,9 @@ func (r Row) summary(lone time.Duration) string {
 	if best, ratio := r.BestPeer(); ratio > 0 {
 		parts = append(parts, fmt.Sprintf("ratio %.2f to %s", ratio, best.Library))
 	}
+	if r.Unsteady {
+		parts = append(parts, "NOT STEADY")
+	}
 	if ratio := r.OverLimit(); ratio > 0 {
 		parts = append(parts, fmt.Sprintf("%.2f times the limit", ratio))
 	}
