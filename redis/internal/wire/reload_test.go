@@ -47,6 +47,19 @@ func newCluster(t *testing.T, serve func(net.Conn), replaced func() bool) *Deplo
 	return d
 }
 
+// newOwnCluster returns a cluster with a client of the provider's own. Its two nodes have the ports 1 and 2.
+func newOwnCluster(t *testing.T, first, second *testserver.Server) (d *Deployment, closeCluster func()) {
+	servers := map[string]*testserver.Server{"127.0.0.1:1": first, "127.0.0.1:2": second}
+	client := goredis.NewClusterClient(&goredis.ClusterOptions{
+		Addrs: []string{"127.0.0.1:1"}, Protocol: 2, DisableIdentity: true, ContextTimeoutEnabled: true, MaxRetries: -1, ReadTimeout: time.Minute,
+		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
+		Dialer:                   func(_ context.Context, _, address string) (net.Conn, error) { return servers[address].Pipe(), nil },
+	})
+	d = newTestDeployment(t, client, 5*time.Second)
+	d.OwnClient()
+	return d, func() { d.Close(func() { _ = client.Close() }) }
+}
+
 // slotsReply returns the reply to CLUSTER SLOTS for a master and its replica, which have these ports.
 func slotsReply(master, replica int) string {
 	node := func(port int) string { return fmt.Sprintf("*2\r\n$9\r\n127.0.0.1\r\n:%d\r\n", port) }
@@ -62,17 +75,10 @@ func TestSlotsAreReloadedWhileAMasterIsSilent(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			master := new(testserver.Server)
 			replica := new(testserver.Server)
-			servers := map[string]*testserver.Server{"127.0.0.1:1": master, "127.0.0.1:2": replica}
 			master.Slots.Store(slotsReply(masterPort, replicaPort))
 			replica.Slots.Store(slotsReply(masterPort, replicaPort))
-			client := goredis.NewClusterClient(&goredis.ClusterOptions{
-				Addrs: []string{"127.0.0.1:1"}, Protocol: 2, DisableIdentity: true, ContextTimeoutEnabled: true, MaxRetries: -1, ReadTimeout: time.Minute,
-				MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
-				Dialer:                   func(_ context.Context, _, address string) (net.Conn, error) { return servers[address].Pipe(), nil },
-			})
-			d := newTestDeployment(t, client, 5*time.Second)
-			d.OwnClient()
-			defer d.Close(func() { _ = client.Close() })
+			d, closeCluster := newOwnCluster(t, master, replica)
+			defer closeCluster()
 			_ = d.Call(t.Context(), d.Plain("key", "get", "key")) // The client learns the hash slots.
 			synctest.Wait()
 			old := d.Master("key")
@@ -107,6 +113,46 @@ func TestSlotsAreReloadedWhileAMasterIsSilent(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Of two masters, one is silent for a while. It is back later, but gets no call by which it could show that. Then the
+// other master stops replying and loses its hash slots, which only the first one can tell. So a reload must ask it again.
+func TestAMasterThatWasSilentIsAskedForHashSlotsAgain(t *testing.T) {
+	const (
+		firstPort, secondPort = 1, 2
+		lowKey, highKey       = "b", "key" // in the hash slots 3300 and 12539
+	)
+	// halves returns the reply to CLUSTER SLOTS if the masters with these ports have the lower and the upper half.
+	halves := func(lower, upper int) string {
+		const hashSlots = "*3\r\n:%d\r\n:%d\r\n*2\r\n$9\r\n127.0.0.1\r\n:%d\r\n"
+		return "*2\r\n" + fmt.Sprintf(hashSlots, 0, 8191, lower) + fmt.Sprintf(hashSlots, 8192, 16383, upper)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		first := new(testserver.Server)
+		second := new(testserver.Server)
+		first.Slots.Store(halves(firstPort, secondPort))
+		second.Slots.Store(halves(firstPort, secondPort))
+		d, closeCluster := newOwnCluster(t, first, second)
+		defer closeCluster()
+		_ = d.Call(t.Context(), d.Plain(highKey, "get", highKey)) // The client learns the hash slots.
+		synctest.Wait()
+
+		first.Mute.Store(true)
+		_ = d.Call(t.Context(), d.Plain(lowKey, "get", lowKey))
+		first.Mute.Store(false)
+		time.Sleep(3 * d.Timeout) // A master counts as silent for two timeouts after its last request.
+		if d.Master(highKey) == d.Master(lowKey) {
+			t.Fatal("the keys have the same master before the failover")
+		}
+
+		second.Mute.Store(true)
+		first.Slots.Store(halves(firstPort, firstPort))
+		d.Send(d.Plain(highKey, "get", highKey))
+		time.Sleep(silenceLimit + 2*reloadInterval)
+		if d.Master(highKey) != d.Master(lowKey) {
+			t.Error("the new master is not known")
+		}
+	})
 }
 
 // A frozen master wakes up and replies to a call. The reply counts only if it is still the
