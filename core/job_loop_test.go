@@ -485,14 +485,19 @@ func TestNewJobCountsFromSince(t *testing.T) {
 		startAndStopLoop(t, f.hourlyJobOn("with-since", core.JobOptions{Since: programStart}), succeed)
 		expectHistoryNewestFirst(t, f.hourlyJobOn("monitor", core.JobOptions{}), "with-since succeeded")
 		f.expectNewEvents("started succeeded")
-
-		// CatchUp counts up to the beginning of the loop: 02:01 would be in time for 02:00, but 02:04 is not.
-		sleepUntil(t, "2000-01-01T02:01:00Z")
-		programStart = time.Now()
-		sleepUntil(t, "2000-01-01T02:04:00Z")
-		startAndStopLoop(t, f.hourlyJobOn("too-late", core.JobOptions{Since: programStart, CatchUp: 2 * time.Minute}), succeed)
-		f.expectNewEvents("")
 	})
+
+	// CatchUp counts from the due time up to the beginning of the loop, although the program was running all that time.
+	const catchUp = 10 * time.Minute // more than the five minutes that such a loop may always be late
+	for late, wantEvents := range map[time.Duration]string{catchUp: "started succeeded", catchUp + time.Second: ""} {
+		inFleet(t, func(t *testing.T, f *fleet) {
+			programStart := time.Now()
+			sleepUntil(t, "2000-01-01T01:00:00Z") // the first due time after programStart
+			time.Sleep(late)
+			startAndStopLoop(t, f.hourlyJobOn("with-since", core.JobOptions{Since: programStart, CatchUp: catchUp}), succeed)
+			f.expectNewEvents(wantEvents)
+		})
+	}
 }
 
 // Staging and production share a job by mistake. A start that finds the job done by another environment
