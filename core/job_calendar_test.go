@@ -110,6 +110,24 @@ func TestJobNoticesAnotherSchedule(t *testing.T) {
 	})
 }
 
+// The run record has its times in RFC 3339, whose offsets have no seconds. A job in a zone with such an offset
+// still finds its own slot and schedule in the record.
+func TestJobInAZoneWhoseOffsetHasSeconds(t *testing.T) {
+	for _, offset := range []int{3601, -3601, 30} {
+		inFleet(t, func(t *testing.T, f *fleet) {
+			schedule := core.Every(time.Hour, time.FixedZone("x", offset))
+			job := core.NewJob(f.host("a"), "report", schedule, nil)
+			time.Sleep(30 * time.Minute) // The starts are far from the ends of their periods.
+			for range 2 {
+				expectNilError(t, job.Run(t.Context(), succeed))
+				expectError(t, job.Run(t.Context(), panicIfCalled), core.ErrDone)
+				f.expectNewEvents("started succeeded skipped")
+				time.Sleep(time.Hour)
+			}
+		})
+	}
+}
+
 // One host starts a job each hour, and another starts it once a day. From the first daily start on, the
 // status says so all the time: the many hourly runs in between do not hide the daily schedule.
 func TestJobNoticesARareSchedule(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"strconv"
 	"strings"
+	"time"
 )
 
 const (
@@ -18,7 +19,7 @@ const (
 // Encode returns the record as a value. It shortens the texts until the value fits, and at last drops
 // what no decision needs.
 func (r *Record) Encode() (string, error) {
-	for short, limit := *r, maxError; ; limit = limit * 3 / 4 {
+	for short, limit := r.withStorableZones(), maxError; ; limit = limit * 3 / 4 {
 		short.Error = shorten(r.Error, max(limit, 4))
 		short.StartError = shorten(r.StartError, max(limit, 4))
 		short.Schedule = shorten(r.Schedule, maxSchedule)
@@ -42,6 +43,18 @@ func (r *Record) Encode() (string, error) {
 			return text, err
 		}
 	}
+}
+
+// withStorableZones returns a copy of the record in which each time is in UTC if the offset of its zone has seconds.
+// JSON would drop the seconds from the offset, and so store another instant.
+func (r *Record) withStorableZones() Record {
+	c := *r
+	for _, t := range []*time.Time{&c.Slot, &c.Start, &c.End, &c.Deadline, &c.Called, &c.Next, &c.Overdue, &c.Done, &c.LastSuccess, &c.RefusedAt, &c.Noticed} {
+		if _, offset := t.Zone(); offset%60 != 0 {
+			*t = t.UTC()
+		}
+	}
+	return c
 }
 
 // Decode returns the zero record for a text that is not a record. Such a text does not stop

@@ -3,6 +3,7 @@ package runrecord
 import (
 	"errors"
 	"math"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -28,6 +29,25 @@ func TestTheLargestRecordFits(t *testing.T) {
 	text, err := r.Encode()
 	if got := Decode(text); err != nil || len(text) > maxValue || !got.SameRun(r) || got.Outcome != TimedOut || got.StartError == "" {
 		t.Errorf("%d bytes, %v: %s", len(text), err, text)
+	}
+}
+
+// Every time of a record keeps its instant. It also keeps the offset of its zone, unless that has seconds.
+func TestTimesKeepTheirInstant(t *testing.T) {
+	for offset, wantOffset := range map[int]int{3600: 3600, 3601: 0, -30: 0} {
+		want := time.Date(2027, 3, 1, 1, 2, 3, 0, time.FixedZone("", offset))
+		for _, field := range reflect.VisibleFields(reflect.TypeFor[Record]()) {
+			if field.Type != reflect.TypeFor[time.Time]() {
+				continue
+			}
+			var r Record
+			reflect.ValueOf(&r).Elem().FieldByIndex(field.Index).Set(reflect.ValueOf(want))
+			text, err := r.Encode()
+			got, _ := reflect.TypeAssert[time.Time](reflect.ValueOf(Decode(text)).FieldByIndex(field.Index))
+			if _, gotOffset := got.Zone(); err != nil || !got.Equal(want) || gotOffset != wantOffset {
+				t.Errorf("%s with the offset %d s is stored as %s (%v)", field.Name, offset, text, err)
+			}
+		}
 	}
 }
 
