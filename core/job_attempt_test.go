@@ -26,7 +26,7 @@ func TestJobTimeLimit(t *testing.T) {
 		job := f.dailyJobOn("a", core.JobOptions{MaxTime: limit})
 		start := time.Now()
 
-		// The function ignores the limit, keeps the lock, and claims a success.
+		// The function ignores the limit, keeps the lock, and reports a success.
 		err := job.Run(t.Context(), func(ctx context.Context) error {
 			time.Sleep(limit - time.Second)
 			expectHealthy(t, job)

@@ -8,7 +8,7 @@ import "strings"
 //
 //	ACL SETUSER locker on >secret <rules>
 //
-// If cluster is true, the user may also read the slot map of the cluster. A HashTag option
+// If cluster is true, the user may also read the hash slots of the cluster. A HashTag option
 // needs no other rules, because all keys begin with the namespace. The rules do not include
 // SCAN, which List needs, and which removes the keys of dead holders on a server that evicts.
 // With Options.RawNames, add a rule such as ~lock:* for the names. A client that has a name

@@ -118,7 +118,7 @@
 //
 // # Rare cases
 //
-// Resharding. Acquires and releases wait while their slot is being moved. A held lock is still renewed, unless
+// Resharding. Acquires and releases wait while their hash slot is being moved. A held lock is still renewed, unless
 // its key was evicted. A permit or a reader-writer hold is lost if the move keeps its keys apart for two
 // thirds of a lease.
 //

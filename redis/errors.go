@@ -30,7 +30,7 @@ const (
 	OutOfMemory  Trouble = server.OutOfMemory  // maxmemory is reached, and nothing can be evicted
 	NotSaving    Trouble = server.NotSaving    // MISCONF
 	ScriptRuns   Trouble = server.ScriptRuns   // BUSY: another script has been running for a long time
-	ClusterDown  Trouble = server.ClusterDown  // slots are not served, or are being moved
+	ClusterDown  Trouble = server.ClusterDown  // hash slots are not served, or are being moved
 	NoReplicas   Trouble = server.NoReplicas   // fewer replicas acknowledged than are required
 	Restarted    Trouble = server.Restarted    // the server may have lost holds, and grants no locks yet; see Options.Quarantine
 	WrongType    Trouble = server.WrongType    // a key of this package has a value of another type

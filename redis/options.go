@@ -99,7 +99,7 @@ type Options struct {
 	// while replies are slow, up to half of the longest lease in use.
 	Timeout time.Duration
 
-	// HashTag returns the hash tag of a lock's keys, and so chooses their slot in a
+	// HashTag returns the hash tag of a lock's keys, and so chooses their hash slot in a
 	// cluster. If it is nil or returns "", the tag is the name. If a lock has the tag
 	// of the data that it guards, a script of the application can compare the lock's
 	// token and write the data in one step. HashTag must be a pure function.

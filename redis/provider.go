@@ -82,7 +82,7 @@ var (
 //     Options.Timeout. So no hold survives replies that take longer than ReadTimeout. An unresponsive connection
 //     stays in use until ReadTimeout, or without that and ContextTimeoutEnabled until the system closes it.
 //     Such connections can exhaust the pool.
-//   - The options for a cluster's slots and redirects apply. The provider also reloads the slots
+//   - The options for a cluster's hash slots and redirects apply. The provider also reloads the slots
 //     while a master does not reply. Since go-redis 9.24, such a reload can wait for that master until ReadTimeout,
 //     and the provider learns of a failover that much later than one from Open. With Options.ReplicaAcks a grant
 //     takes a second round trip, because a cluster client cannot send WAIT on the connection of the acquire.

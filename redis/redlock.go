@@ -25,9 +25,9 @@ import (
 // writer it votes for nobody else, so a writer's majority and a reader's majority have a
 // server in common that would have refused one of them. A Semaphore cannot count permits on
 // each server: with three servers of two permits each, three holders could have two votes
-// each. Instead its permits are numbered slots, each of them a mutex decided by majority, so
-// there are no more holders than slots. While processes use different limits, the number of
-// slots is the largest limit. A server also refuses an acquire whose limit is already used
+// each. Instead its permits are numbered, and each of them is a mutex decided by majority, so
+// there are no more holders than permits. While processes use different limits, the number of
+// permits is the largest limit. A server also refuses an acquire whose limit is already used
 // up by the votes that the server has given. So a process with a smaller limit can exceed
 // that limit, though never the largest, only while some servers lack votes that other
 // servers have given.
@@ -77,12 +77,12 @@ import (
 // long as the servers' clocks agree to within a quarter of the lease. The same holds for a
 // counter that was evicted, unless it had been used within the last lease.
 //
-// The permits of a Semaphore are different slots, and a server that has voted for one
-// slot, and generated its token, may not yet have voted for another. So if several
+// The permits of a Semaphore are separate mutexes, and a server that has voted for one
+// permit, and generated its token, may not yet have voted for another. So if several
 // permits are acquired at the same time, one that was granted later, after another
 // holder's release, may have the smaller token. But every token is greater than all
 // tokens that had been returned before its acquire was called, and than all earlier
-// tokens of the same slot.
+// tokens of the same permit.
 //
 // His last objection remains valid: a lease is measured by clocks. The clocks may differ by
 // any amount; a hold relies only on their rates agreeing to within 1 %. But a server whose

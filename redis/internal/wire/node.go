@@ -107,8 +107,8 @@ func (n *node) exec(ctx context.Context, r *request, end time.Time) (replied boo
 // replies than given.
 func (n *node) reloadWhileSilent(ctx context.Context, end time.Time, replies int64) {
 	for silent := true; silent && time.Now().Before(end); {
-		n.silentUntil.Store(new(time.Now().Add(2 * n.cluster.slots.duration))) // It outlasts the reloads.
-		n.cluster.slots.start()
+		n.silentUntil.Store(new(time.Now().Add(2 * n.cluster.hashSlots.duration))) // It outlasts the reloads.
+		n.cluster.hashSlots.start()
 		silent = driver.Sleep(ctx, n.Timeout/2) == nil && n.replies.Load() == replies
 	}
 }

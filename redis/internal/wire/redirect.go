@@ -19,7 +19,7 @@ const redirectPause = 20 * time.Millisecond
 func (d *Deployment) redirect(c *Call) bool {
 	if !isRedirect(c.Err) && !IsMigrating(c.Err) {
 		if !IsServerError(c.Err) || goredis.IsReadOnlyError(c.Err) {
-			d.slots.start()
+			d.hashSlots.start()
 		}
 		return false
 	}

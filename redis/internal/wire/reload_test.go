@@ -189,7 +189,7 @@ func TestMastersLeavesOutAMasterWithoutSlots(t *testing.T) {
 	}
 	former := goredis.NewClient(&goredis.Options{Addr: "127.0.0.1:2"})
 	defer former.Close()
-	if got := d.withSlots([]*goredis.Client{former, owners[0]}); !slices.Equal(got, owners) {
-		t.Errorf("the masters with slots are %v, want %v", got, owners)
+	if got := d.withHashSlots([]*goredis.Client{former, owners[0]}); !slices.Equal(got, owners) {
+		t.Errorf("the masters with hash slots are %v, want %v", got, owners)
 	}
 }
