@@ -95,10 +95,10 @@ func onBusyFile(t *testing.T, fromURL bool, test func(*testing.T, *busyFile, cor
 // the hold lasts for many leases. Release would report a loss.
 func TestRenewalsFindTheGapsInABusyFile(t *testing.T) {
 	const (
-		always     = 1000 // milliseconds of each second
+		always     = 1000 // milliseconds of each second in which the file is free
 		onePercent = always / 100
 	)
-	for _, fromURL := range []bool{false, true} {
+	for _, fromURL := range []bool{false, true} { // A provider that a URL has opened waits longer for the file.
 		onBusyFile(t, fromURL, func(t *testing.T, file *busyFile, l core.Lock) {
 			file.freeMillis.Store(always)
 			h, err := l.Acquire(t.Context())
@@ -120,8 +120,9 @@ func TestRenewalsFindTheGapsInABusyFile(t *testing.T) {
 // Another process keeps the file of SQLite locked for good. TryAcquire must report an unavailable backend, and not a deadline that
 // the caller never set.
 func TestAFileThatStaysLockedIsAnOutage(t *testing.T) {
-	const fromURL = true
-	onBusyFile(t, fromURL, func(t *testing.T, _ *busyFile, l core.Lock) {
+	const fromURL = true // Such a provider waits for the file until the library's own timeout for the request ends.
+	onBusyFile(t, fromURL, func(t *testing.T, file *busyFile, l core.Lock) {
+		file.freeMillis.Store(0) // The file is free for no part of each second.
 		if _, err := l.TryAcquire(t.Context()); !errors.Is(err, core.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("TryAcquire returns %v, want ErrUnavailable without DeadlineExceeded", err)
 		}

@@ -27,17 +27,23 @@ func FuzzConnectionStringOfMySQL(f *testing.F) {
 	})
 }
 
-// A connection string of the MySQL driver may leave out the network or the address. It leads to the same server as with the driver's defaults.
+// A connection string of the MySQL driver has the form user:password@network(address)/database. The provider takes it apart
+// and builds it anew, and the result must lead to the same server.
 func TestAddressesOfMySQL(t *testing.T) {
 	for address, want := range map[string]string{
-		"":              "tcp(127.0.0.1:3306)",
-		"tcp":           "tcp(127.0.0.1:3306)",
-		"tcp()":         "tcp(127.0.0.1:3306)",
-		"unix":          "unix(/tmp/mysql.sock)",
-		"(db:1)":        "tcp(db:1)",
+		// What is left out gets the driver's default.
+		"":       "tcp(127.0.0.1:3306)",
+		"tcp":    "tcp(127.0.0.1:3306)",
+		"tcp()":  "tcp(127.0.0.1:3306)",
+		"unix":   "unix(/tmp/mysql.sock)",
+		"(db:1)": "tcp(db:1)",
+
+		// The networks tcp4 and tcp6 become tcp.
 		"tcp4(db:1)":    "tcp(db:1)",
 		"tcp6([::1]:1)": "tcp([::1]:1)",
-		"tcp(:1)":       "tcp(:1)",
+
+		// A port without a host is kept.
+		"tcp(:1)": "tcp(:1)",
 	} {
 		got, err := dsnOf(t, "me:secret@"+address+"/app")
 		if got != "me:secret@"+want+"/app?" {

@@ -54,6 +54,12 @@ func (s *fakeServer) count(n int) (open, peak int) {
 	return s.open, s.peak
 }
 
+// peakOpen returns the most connections that were open at once.
+func (s *fakeServer) peakOpen() int {
+	_, peak := s.count(0)
+	return peak
+}
+
 // wantOpen checks the number of open connections, once all goroutines are blocked.
 func (s *fakeServer) wantOpen(t *testing.T, when string, want int) {
 	t.Helper()
@@ -117,8 +123,8 @@ func (c *fakeConn) QueryContext(ctx context.Context, _ string, _ []driver.NamedV
 
 // The limit of a test is that of the program's *sql.DB, or one of these.
 const (
-	noLimit = 0  // the program has not called SetMaxOpenConns
-	ownPool = -1 // the provider makes its own connections, as one of Open or a URL does
+	noLimit          = 0  // the program has not called SetMaxOpenConns
+	providerOwnsPool = -1 // the provider makes its own connections, as one of Open or a URL does
 )
 
 // requestTimeout is how long each request of these tests waits for its reply.
@@ -129,7 +135,7 @@ func openStore(t *testing.T, server driver.Connector, limit int) (*Store, *sql.D
 	t.Helper()
 	var p *Provider
 	var err error
-	if limit == ownPool {
+	if limit == providerOwnsPool {
 		p, err = Open(t.Context(), server, PostgreSQL, nil)
 	} else {
 		db := sql.OpenDB(server)
@@ -144,17 +150,17 @@ func openStore(t *testing.T, server driver.Connector, limit int) (*Store, *sql.D
 	return p.store, p.store.pool.db
 }
 
-// forEachLimit runs a test in virtual time, once for each limit of connections.
-func forEachLimit(t *testing.T, limits []int, test func(t *testing.T, limit int)) {
+// forEachConnLimit runs a test in virtual time, once for each limit of connections.
+func forEachConnLimit(t *testing.T, limits []int, test func(t *testing.T, limit int)) {
 	for _, limit := range limits {
-		special := map[int]string{noLimit: "no limit", ownPool: "Open"}
+		special := map[int]string{noLimit: "no limit", providerOwnsPool: "Open"}
 		name := cmp.Or(special[limit], fmt.Sprint("limit ", limit))
 		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(t, limit) }) })
 	}
 }
 
-// holdALock makes the store reserve a connection for renewals, as it does while a lock is held, until the end of the test.
-func holdALock(t *testing.T, s *Store) {
+// reserveConnForRenewals makes the store reserve a connection for renewals, as it does while a lock is held, until the end of the test.
+func reserveConnForRenewals(t *testing.T, s *Store) {
 	_ = s.Reserve() // It only warns of a limit of 1.
 	t.Cleanup(s.Unreserve)
 }
@@ -167,8 +173,20 @@ func execWithin(ctx context.Context, s *Store, timeout time.Duration) error {
 	return err
 }
 
-// wantReplies sends n requests at once, each of which must succeed within requestTimeout.
-func wantReplies(t *testing.T, s *Store, n int) {
+// wantReply sends one request, which must succeed within requestTimeout.
+func wantReply(t *testing.T, s *Store) {
+	t.Helper()
+	wantConcurrentReplies(t, s, 1)
+}
+
+// openConnection makes the store log in, by sending it a request.
+func openConnection(t *testing.T, s *Store) {
+	t.Helper()
+	wantReply(t, s)
+}
+
+// wantConcurrentReplies sends n requests at once, each of which must succeed within requestTimeout.
+func wantConcurrentReplies(t *testing.T, s *Store, n int) {
 	t.Helper()
 	var requests sync.WaitGroup
 	for range n {
@@ -181,8 +199,8 @@ func wantReplies(t *testing.T, s *Store, n int) {
 	requests.Wait()
 }
 
-// wantTimeouts sends n requests in a row, each of which must fail, as it does after requestTimeout.
-func wantTimeouts(t *testing.T, s *Store, n int) {
+// wantTimeoutsInARow sends n requests in a row, each of which must fail, as it does after requestTimeout.
+func wantTimeoutsInARow(t *testing.T, s *Store, n int) {
 	t.Helper()
 	for i := range n {
 		if execWithin(t.Context(), s, requestTimeout) == nil {
@@ -191,8 +209,8 @@ func wantTimeouts(t *testing.T, s *Store, n int) {
 	}
 }
 
-// takeConns takes n connections until the end of the test, as other code of the program does.
-func takeConns(t *testing.T, db *sql.DB, n int) {
+// programTakesConns takes n connections until the end of the test, as other code of the program does.
+func programTakesConns(t *testing.T, db *sql.DB, n int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), requestTimeout)
 	defer cancel()

@@ -21,10 +21,11 @@ func TestOnlyOtherCodeExhaustsThePool(t *testing.T) {
 				t.Errorf("while the store logs in: %v", err)
 			}
 		})
-		wantReplies(t, s, 1)
+		openConnection(t, s) // The check above runs halfway through this login.
 
-		// For passingTime after a reply, the connection could still be on its way to the store's next request.
-		takeConns(t, db, limit)
+		// The program takes the connection. For passingTime after its last reply, the store cannot tell that from
+		// a connection that is on its way to the store's own next request.
+		programTakesConns(t, db, limit)
 		if err := s.Exhausted(); err != nil {
 			t.Errorf("directly after a reply: %v", err)
 		}
@@ -46,11 +47,11 @@ func TestNoRequestWaitsBesideTheReservedConnection(t *testing.T) {
 			rounds     = 2000 // to meet many orders of the goroutines
 		)
 		s, db := openStore(t, new(fakeServer), limit)
-		takeConns(t, db, limit)
+		programTakesConns(t, db, limit)
 		began := time.Now()
 		for range rounds {
 			_ = s.Reserve() // A hold begins.
-			wantReplies(t, s, concurrent)
+			wantConcurrentReplies(t, s, concurrent)
 			s.Unreserve()
 		}
 		if waited := time.Since(began); waited > 0 {
@@ -62,18 +63,22 @@ func TestNoRequestWaitsBesideTheReservedConnection(t *testing.T) {
 // A healthy server never gets more connections than the limit allows, although the store and the program both send
 // bursts that could use many more.
 func TestTheLimitHoldsWhileTheServerReplies(t *testing.T) {
-	forEachLimit(t, []int{ownPool, 2, 8}, func(t *testing.T, limit int) {
+	forEachConnLimit(t, []int{providerOwnsPool, 2, 8}, func(t *testing.T, limit int) {
 		allowed := limit + 1 // The store adds one for the renewals of its lock.
 		queries := 2 * limit // of the program, in each burst
-		if limit == ownPool {
-			allowed = ownConns
-			queries = 0 // The program has no access to these connections.
+		if limit == providerOwnsPool {
+			allowed = ownConns // the fixed limit of such a pool
+			queries = 0        // The program has no access to these connections.
 		}
 		server := &fakeServer{login: 100 * time.Millisecond, reply: 10 * time.Millisecond}
 		s, db := openStore(t, server, limit)
-		holdALock(t, s)
+		reserveConnForRenewals(t, s)
 
-		for range 3 {
+		const (
+			bursts        = 3
+			storeRequests = 2 * ownConns // in each burst; more than any of these limits
+		)
+		for range bursts {
 			var program sync.WaitGroup
 			for range queries {
 				program.Go(func() {
@@ -81,13 +86,13 @@ func TestTheLimitHoldsWhileTheServerReplies(t *testing.T) {
 					_, _ = db.ExecContext(t.Context(), "SELECT 1")
 				})
 			}
-			wantReplies(t, s, 2*ownConns)
+			wantConcurrentReplies(t, s, storeRequests)
 			program.Wait()
-			time.Sleep(spareTime * 3 / 4) // The next burst finds the connections idle, but still open.
+			time.Sleep(spareTime * 3 / 4) // Idle connections stay open for spareTime, so the next burst finds them.
 		}
 
 		// Whether the last connection is needed depends on the order of goroutines at one instant.
-		if _, peak := server.count(0); peak > allowed || peak < allowed-1 {
+		if peak := server.peakOpen(); peak > allowed || peak < allowed-1 {
 			t.Errorf("%d connections were open at once, want %d or one less", peak, allowed)
 		}
 		if n := server.aborted.Load(); n > 0 {
@@ -99,58 +104,66 @@ func TestTheLimitHoldsWhileTheServerReplies(t *testing.T) {
 // On an overloaded server, a login takes longer than a request waits. The login goes on when its request has timed out,
 // so a later request gets the connection.
 func TestASlowLoginOutlastsItsRequest(t *testing.T) {
-	forEachLimit(t, []int{ownPool, noLimit, 2}, func(t *testing.T, limit int) {
-		// The first login ends a second after the third request has begun, which leaves time for the reply.
-		server := &fakeServer{login: 2*requestTimeout + time.Second, reply: requestTimeout - 2*time.Second}
+	forEachConnLimit(t, []int{providerOwnsPool, noLimit, 2}, func(t *testing.T, limit int) {
+		const timeouts = 2 // requests that give up during the first login, each after requestTimeout
+		server := &fakeServer{
+			login: timeouts*requestTimeout + time.Second, // ends a second into the next request
+			reply: requestTimeout - 2*time.Second,        // then comes a second before that request would give up
+		}
 		s, _ := openStore(t, server, limit)
-		holdALock(t, s)
-		wantTimeouts(t, s, 2)
-		wantReplies(t, s, 1)
+		reserveConnForRenewals(t, s)
+		wantTimeoutsInARow(t, s, timeouts)
+		wantReply(t, s)
 	})
 }
 
-// Logins that began during an outage hang. The first request after the outage must not wait for them.
+// Logins that began during an outage hang until loginTimeout, even when the server is back. The first request of a lock's holder
+// after the outage must not wait for them: it gets its reply within the much shorter requestTimeout.
 func TestALoginToADeadServerDoesNotDelayRecovery(t *testing.T) {
-	forEachLimit(t, []int{ownPool, noLimit, 1, 2}, func(t *testing.T, limit int) {
-		const requestsInOutage = ownConns + 4 // more than any of these pools has connections
+	forEachConnLimit(t, []int{providerOwnsPool, noLimit, 1, 2}, func(t *testing.T, limit int) {
+		const requestsInOutage = ownConns + 4 // more than ownConns, the most logins that any pool begins at once
 		server := &fakeServer{login: time.Millisecond, reply: time.Millisecond}
 		s, _ := openStore(t, server, limit)
-		holdALock(t, s)
+		reserveConnForRenewals(t, s)
 		for range 2 { // The first outage meets a store without a connection, and the second a store that has one.
 			server.dead.Store(true)
-			wantTimeouts(t, s, requestsInOutage)
+			wantTimeoutsInARow(t, s, requestsInOutage)
 			server.dead.Store(false)
-			wantReplies(t, s, 1)
+			wantReply(t, s)
 		}
 	})
 }
 
-// keepRequesting keeps a crowd of requests waiting for that long, each of which must time out. The crowd is twice as large as
+// sendFailingRequestsFor keeps a crowd of requests waiting for that long, each of which must time out. The crowd is twice as large as
 // the number of logins that any pool begins at once.
-func keepRequesting(t *testing.T, s *Store, length time.Duration) {
+func sendFailingRequestsFor(t *testing.T, s *Store, length time.Duration) {
 	var crowd sync.WaitGroup
 	for range 2 * ownConns {
-		crowd.Go(func() { wantTimeouts(t, s, int(length/requestTimeout)) })
+		crowd.Go(func() { wantTimeoutsInARow(t, s, int(length/requestTimeout)) })
 	}
 	crowd.Wait()
 }
 
-// However many requests wait, and however high the limit is, a server that does not reply gets at most ownConns logins
-// at first, and then one a second.
+// The store does not flood a server that does not reply. However many requests wait, and however high the limit of connections
+// is, it begins at most ownConns logins at once, and then one more each second.
 func TestADeadServerGetsALoginASecond(t *testing.T) {
-	forEachLimit(t, []int{ownPool, noLimit, 4, 200}, func(t *testing.T, limit int) {
+	forEachConnLimit(t, []int{providerOwnsPool, noLimit, 4, 200}, func(t *testing.T, limit int) {
 		const outage = loginTimeout - requestTimeout // No login times out, which would make room for another.
 		server := deadServer()
 		s, _ := openStore(t, server, limit)
-		keepRequesting(t, s, outage)
-		if got, most := server.logins.Load(), ownConns+int64(outage/time.Second); got > most {
-			t.Errorf("%d logins, want at most %d", got, most)
+		sendFailingRequestsFor(t, s, outage)
+		const (
+			least = 2 // The store does not merely wait for its first login.
+			most  = ownConns + int64(outage/time.Second)
+		)
+		if got := server.logins.Load(); got < least || got > most {
+			t.Errorf("%d logins, want %d to %d", got, least, most)
 		}
 	})
 }
 
-// After an outage the program can use its whole limit at once, because the store has raised the limit for each of its hung
-// logins. The limit is restored when these logins time out, or when the store is closed.
+// The store shares a limited *sql.DB with the program. Its logins that hang in an outage would use up that limit, so the store
+// raises the limit for each. The limit is restored when these logins time out, or when the store is closed.
 func TestHungLoginsTakeNothingFromTheProgram(t *testing.T) {
 	for name, endLogins := range map[string]func(*Store){
 		"timeout": func(*Store) { time.Sleep(loginTimeout) },
@@ -161,10 +174,11 @@ func TestHungLoginsTakeNothingFromTheProgram(t *testing.T) {
 				const limit = 4
 				server := deadServer()
 				s, db := openStore(t, server, limit)
-				keepRequesting(t, s, 2*requestTimeout)
+				sendFailingRequestsFor(t, s, 2*requestTimeout) // Their logins go on hanging, until loginTimeout.
 
+				// The server is back. The test fails here unless the program gets its whole limit beside the hung logins.
 				server.dead.Store(false)
-				takeConns(t, db, limit)
+				programTakesConns(t, db, limit)
 
 				endLogins(s)
 				server.wantOpen(t, "when only the program's connections are left", limit)
@@ -176,34 +190,35 @@ func TestHungLoginsTakeNothingFromTheProgram(t *testing.T) {
 	}
 }
 
-// A deafDriver's logins ignore their context, as those of lib/pq do, and end with the test.
-type deafDriver struct {
+// An unabortableDriver's logins ignore their context, as those of lib/pq do, and end with the test.
+type unabortableDriver struct {
 	*fakeServer
 	test context.Context
 }
 
-func (d deafDriver) Connect(context.Context) (driver.Conn, error) {
+func (d unabortableDriver) Connect(context.Context) (driver.Conn, error) {
 	return d.fakeServer.Connect(d.test)
 }
 
-// With a driver that cannot abort a login, the store stops at maxFetches hung logins, and Close returns without them.
+// In an outage the store begins a login each second. If the driver cannot abort them, they pile up, so the store stops at
+// maxFetches, its limit for logins in progress. Close returns without waiting for them.
 func TestLoginsThatNeverEndAreBoundedAndDoNotBlockClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := deadServer()
-		s, _ := openStore(t, deafDriver{fakeServer: server, test: t.Context()}, noLimit)
-		keepRequesting(t, s, 5*maxFetches*time.Second) // At one login a second, that is time for five times as many.
-		s.Close()
-		server.wantOpen(t, "after the outage", maxFetches)
+		s, _ := openStore(t, unabortableDriver{fakeServer: server, test: t.Context()}, noLimit)
+		sendFailingRequestsFor(t, s, 5*maxFetches*time.Second) // At one login a second, that is time for five times as many.
+		s.Close()                                              // If it waited, synctest would report a deadlock.
+		server.wantOpen(t, "after Close", maxFetches)
 	})
 }
 
-// A provider of Open gives up a login after loginTimeout, even if the driver cannot abort it. If that login succeeds later,
-// nobody can use its connection, so the provider closes it.
+// A provider that makes its own connections gives up a login after loginTimeout, even if the driver cannot abort it. If that
+// login succeeds later, nobody can use its connection, so the provider closes it.
 func TestAnAbandonedLoginLeavesNoConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := &fakeServer{login: 2 * loginTimeout}
-		s, _ := openStore(t, deafDriver{fakeServer: server, test: t.Context()}, ownPool)
-		wantTimeouts(t, s, 1)
+		s, _ := openStore(t, unabortableDriver{fakeServer: server, test: t.Context()}, providerOwnsPool)
+		wantTimeoutsInARow(t, s, 1) // The request starts the login, and gives up long before loginTimeout.
 		server.wantOpen(t, "during the login", 1)
 		time.Sleep(server.login)
 		server.wantOpen(t, "after the login", 0)
@@ -216,7 +231,7 @@ func TestPoolWithoutALimitReservesOnlyWhileTheServerIsSlow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := new(fakeServer)
 		s, db := openStore(t, server, noLimit)
-		holdALock(t, s)
+		reserveConnForRenewals(t, s)
 		for _, step := range []struct {
 			reply    time.Duration
 			wantKept int // connections
@@ -226,7 +241,7 @@ func TestPoolWithoutALimitReservesOnlyWhileTheServerIsSlow(t *testing.T) {
 			{reply: time.Millisecond, wantKept: 0},
 		} {
 			server.reply = step.reply
-			wantReplies(t, s, 1)
+			wantReply(t, s)
 			time.Sleep(spareTime) // A connection that is merely idle has gone back by then.
 			synctest.Wait()
 			if kept := db.Stats().InUse; kept != step.wantKept {
@@ -236,8 +251,9 @@ func TestPoolWithoutALimitReservesOnlyWhileTheServerIsSlow(t *testing.T) {
 	})
 }
 
-// Follow looks for a new primary. On MySQL it first asks a question on the connection of the renewals, and waits a second for
-// the reply. If the server is slower, that connection must stay open, because the next request may have no time for a login.
+// Follow checks whether the provider's address leads to a new primary. On MySQL it begins with a query on a connection of the
+// pool, and stops waiting for the reply after a second. That must not close the connection, because the next renewal may have
+// no time for a login.
 func TestACheckOfTheAddressLeavesASlowConnectionOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := new(fakeServer)
@@ -246,12 +262,13 @@ func TestACheckOfTheAddressLeavesASlowConnectionOpen(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer p.Close()
-		holdALock(t, p.store)
-		wantReplies(t, p.store, 1)
+		reserveConnForRenewals(t, p.store)
+		openConnection(t, p.store) // It is the only one, so both Follow and the last request use it.
 
-		server.reply = 2 * time.Second
+		const followWaits = time.Second
+		server.reply = 2 * followWaits
 		server.login = 2 * server.reply
-		_, _ = p.store.address.Follow(t.Context()) // It fails, because the fake server returns no rows.
+		_, _ = p.store.address.Follow(t.Context()) // Only its effect on the connection matters.
 
 		timeout := server.login // enough for a reply, but not for a login and a reply
 		if err := execWithin(t.Context(), p.store, timeout); err != nil {
@@ -266,15 +283,15 @@ func TestAnUnusedConnectionLeavesAFormerPrimary(t *testing.T) {
 		// Two requests each begin a login. The first connection serves both, before the second login ends.
 		const oldConns = 2
 		server := &fakeServer{login: 100 * time.Millisecond, reply: 10 * time.Millisecond}
-		s, _ := openStore(t, server, ownPool)
-		time.AfterFunc(server.login/2, func() { wantReplies(t, s, 1) })
-		wantReplies(t, s, 1)
+		s, _ := openStore(t, server, providerOwnsPool)
+		time.AfterFunc(server.login/2, func() { wantReply(t, s) })
+		wantReply(t, s)
 		time.Sleep(server.login)
 		server.wantOpen(t, "before the failover", oldConns)
 
 		// The store learns of a new primary. No old connection can show that it leads there, so the next request must log in.
 		s.address.conns.suspectAll(history{timeline: 2})
-		wantReplies(t, s, 1)
+		wantReply(t, s)
 		if n := server.logins.Load(); n != oldConns+1 {
 			t.Errorf("%d logins, want %d", n, oldConns+1)
 		}

@@ -75,15 +75,15 @@ func (o *replyOrder) want(t *testing.T, names ...string) {
 	}
 }
 
-// A renewal overtakes the requests that wait for a connection, because a late renewal loses the lock. Here all requests
-// must take turns on one connection.
+// A renewal overtakes the requests that wait for a connection, because a late renewal loses the lock. Whatever the limit of
+// connections is, all requests here must take turns on one, because further logins are too slow.
 func TestRenewalsGoFirst(t *testing.T) {
-	forEachLimit(t, []int{ownPool, noLimit, 1, 2}, func(t *testing.T, limit int) {
+	forEachConnLimit(t, []int{providerOwnsPool, noLimit, 1, 2}, func(t *testing.T, limit int) {
 		renewal := renewalContext(t)
 		server := &fakeServer{reply: 100 * time.Millisecond}
 		s, _ := openStore(t, server, limit)
-		holdALock(t, s)
-		wantReplies(t, s, 1)            // That opens the connection.
+		reserveConnForRenewals(t, s)
+		openConnection(t, s)
 		server.login = 20 * time.Second // No further connection arrives in time.
 
 		order := replyOrder{store: s}
@@ -100,15 +100,16 @@ func TestRenewalsGoFirst(t *testing.T) {
 func TestARenewalKeepsItsConnectionForItsWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		renewal := renewalContext(t)
-		// The read is so slow that the second attempt has begun a login by its end.
+		// A waiting renewal begins a login of its own once the pool has had no reply for overdueAfter. The read takes
+		// well over that time, so the second attempt is logging in when the read ends.
 		server := &fakeServer{reply: 2*overdueAfter + 100*time.Millisecond}
-		s, _ := openStore(t, server, ownPool)
-		holdALock(t, s)
-		wantReplies(t, s, 1)            // That opens the connection.
+		s, _ := openStore(t, server, providerOwnsPool)
+		reserveConnForRenewals(t, s)
+		openConnection(t, s)
 		server.login = 20 * time.Second // No further connection arrives in time.
 
 		order := replyOrder{store: s}
-		order.send(renewal, "read", "write")
+		order.send(renewal, "read", "write") // The write is sent when the read has its reply.
 		order.send(renewal, "second attempt")
 		order.want(t, "read", "write", "second attempt")
 	})

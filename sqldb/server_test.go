@@ -2,9 +2,12 @@ package sqldb
 
 import "testing"
 
-// The provider's address now leads to another primary of MySQL or MariaDB. The provider must move there if that server may have
-// replaced its current one, and otherwise stay. It judges by GTIDs: the IDs of the transactions that a server has applied, each
-// of which names the server that wrote it. The GTID 0-1-9 of MariaDB names the server "-1-", and MySQL's a:1-9 names "a".
+// The provider's address now leads to another primary of MySQL or MariaDB. The provider must move there only if that server may
+// have replaced its current one. The evidence is in the GTIDs, the IDs of the transactions that a server has applied. Each names
+// the server that wrote it: 0-1-9 of MariaDB names the server "-1-", and a:1-9 of MySQL names "a".
+//
+// The provider moves if the found server has GTIDs of the current one, or keeps none. It also moves if the found server names
+// no other server, because a promotion may erase GTIDs, unless that is a node of Galera or the current server has replicated from it.
 func TestWhichPrimaryOfMySQLIsFollowed(t *testing.T) {
 	server := func(name, appliedGTIDs string) history {
 		return history{name: name, applied: appliedGTIDs, hasGTIDs: true}

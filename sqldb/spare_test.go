@@ -22,12 +22,12 @@ func afterBurst(t *testing.T, limit int) (*fakeServer, *Store) {
 	return server, s
 }
 
-// sendBurst is wantReplies for requests that overlap, but end one after another. Requests that end at the same instant
+// sendBurst is wantConcurrentReplies for requests that overlap, but end one after another. Requests that end at the same instant
 // may all find the *sql.DB without an idle connection, so chance would decide how many spares they leave.
 func sendBurst(t *testing.T, s *Store, n int) {
 	var requests sync.WaitGroup
 	for range n {
-		requests.Go(func() { wantReplies(t, s, 1) })
+		requests.Go(func() { wantReply(t, s) })
 		time.Sleep(time.Microsecond)
 	}
 	requests.Wait()
@@ -36,9 +36,9 @@ func sendBurst(t *testing.T, s *Store, n int) {
 // A spare is an idle connection that the store keeps for spareTime. So repeated bursts need no further logins, and
 // connections go back to the *sql.DB once the load falls.
 func TestConnectionsAreReusedAndThenClosed(t *testing.T) {
-	forEachLimit(t, []int{ownPool, noLimit}, func(t *testing.T, limit int) {
+	forEachConnLimit(t, []int{providerOwnsPool, noLimit}, func(t *testing.T, limit int) {
 		const pause = spareTime / 2
-		server, s := afterBurst(t, limit)
+		server, s := afterBurst(t, limit) // It has opened a connection for each of its requests.
 		for range 5 {
 			time.Sleep(pause)
 			sendBurst(t, s, burst)
@@ -47,6 +47,8 @@ func TestConnectionsAreReusedAndThenClosed(t *testing.T) {
 			t.Errorf("%d logins, want only the %d of the first burst", n, burst)
 		}
 
+		// A smaller burst keeps only some spares in use. The others go back to the *sql.DB, which by default leaves
+		// two (idleInDB) open and closes the rest.
 		const smallBurst = burst / 2
 		time.Sleep(pause)
 		sendBurst(t, s, smallBurst)
@@ -74,7 +76,7 @@ func TestCloseGivesTheSparesBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server, s := afterBurst(t, noLimit)
 		time.AfterFunc(server.reply/2, func() { s.Close() }) // during the next request
-		wantReplies(t, s, 1)
+		wantReply(t, s)
 		if n := s.pool.db.Stats().InUse; n != 0 {
 			t.Errorf("the store keeps %d connections, want none", n)
 		}
@@ -84,7 +86,7 @@ func TestCloseGivesTheSparesBack(t *testing.T) {
 // If one idle connection is known to lead to a former primary, a failover closes all idle ones, because the others may lead there too.
 func TestAFailoverClosesTheSpares(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		server, s := afterBurst(t, ownPool)
+		server, s := afterBurst(t, providerOwnsPool)
 		idle := connKey(s.pool.spares[0].Conn)
 		s.address.conns.update(idle, func(known *connState) { known.server = "former primary" })
 		s.address.LeaveOthers("new primary")
@@ -95,10 +97,10 @@ func TestAFailoverClosesTheSpares(t *testing.T) {
 // A restart of the server closes the idle connections that the store has kept from a burst. The next request notices that before
 // it sends anything, and succeeds on a new connection.
 func TestARestartFailsNoRequestOnASpare(t *testing.T) {
-	forEachLimit(t, []int{ownPool, noLimit}, func(t *testing.T, limit int) {
+	forEachConnLimit(t, []int{providerOwnsPool, noLimit}, func(t *testing.T, limit int) {
 		server, s := afterBurst(t, limit)
 		server.restarts.Add(1)
-		wantReplies(t, s, 1)
+		wantReply(t, s)
 	})
 }
 
@@ -118,7 +120,7 @@ func TestASpareInSteadyUseStillExpires(t *testing.T) {
 				t.Fatalf("the connection has gone back after only %v", time.Since(used.since))
 			}
 			time.Sleep(spareTime / 2)
-			wantReplies(t, s, 1)
+			wantReply(t, s)
 		}
 		if isKept() {
 			t.Error("the connection has not gone back to the *sql.DB")
@@ -132,8 +134,9 @@ func TestNoSpareOnADatabaseThatKeepsNoIdleConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, db := openStore(t, new(fakeServer), noLimit)
 		db.SetMaxIdleConns(0) // as OpenDBFromPool does
-		wantReplies(t, s, burst)
-		wantReplies(t, s, burst)
+		for range 2 {         // Neither a first burst of requests nor a repeated one may leave a connection in the store.
+			wantConcurrentReplies(t, s, burst)
+		}
 		synctest.Wait()
 		if n := db.Stats().InUse; n != 0 {
 			t.Errorf("the store keeps %d connections, want none", n)

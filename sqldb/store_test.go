@@ -18,12 +18,12 @@ type connectFunc func() (driver.Conn, error)
 func (f connectFunc) Connect(context.Context) (driver.Conn, error) { return f() }
 func (connectFunc) Driver() driver.Driver                          { return nil }
 
-// A breakingConn loses each reply, and reports that as lib/pq does.
-type breakingConn struct{ driver.Conn }
+// A replyLosingConn loses each reply, and reports that as lib/pq does.
+type replyLosingConn struct{ driver.Conn }
 
-func (breakingConn) Close() error { return nil }
+func (replyLosingConn) Close() error { return nil }
 
-func (breakingConn) QueryContext(context.Context, string, []driver.NamedValue) (driver.Rows, error) {
+func (replyLosingConn) QueryContext(context.Context, string, []driver.NamedValue) (driver.Rows, error) {
 	return nil, driver.ErrBadConn
 }
 
@@ -39,7 +39,7 @@ func TestARefusedLoginDoesNotHideALostReply(t *testing.T) {
 	db := sql.OpenDB(connectFunc(func() (driver.Conn, error) {
 		logins++
 		if logins == 1 {
-			return breakingConn{}, nil
+			return replyLosingConn{}, nil
 		}
 		return nil, wrongPasswordError{}
 	}))
@@ -58,7 +58,8 @@ func TestARefusedLoginDoesNotHideALostReply(t *testing.T) {
 	if err := write(); !errors.Is(err, errNoReply) {
 		t.Errorf("the first write returns %v, want the lost reply", err)
 	}
-	// The next write sends nothing, so it does report the refused login.
+
+	// The next write sends nothing, so it does report the refused login. Such an error matches fs.ErrPermission.
 	if err := write(); !errors.Is(err, fs.ErrPermission) {
 		t.Errorf("the second write returns %v, want the refused login", err)
 	}

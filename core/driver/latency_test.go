@@ -6,9 +6,10 @@ import (
 	"time"
 )
 
-// A Latency lengthens timeouts while a backend is slow. Requests get twice, and releases three times, as long as the
-// slowest reply of the last lease, up to half a lease. A request that timed out lengthens only the timeout of
-// requests: to twice its time, up to a quarter of a lease, and for timeoutMemory.
+// A Latency lengthens timeouts while a backend is slow:
+//   - After a slow reply, requests get twice and releases three times its duration, up to half a lease. That lasts for a
+//     lease, which begins anew with each reply that is more than half as slow.
+//   - After a timeout, only requests get longer: twice its duration, up to a quarter of a lease. That lasts for timeoutMemory.
 func TestTimeoutsFollowSlowRequests(t *testing.T) {
 	const (
 		usual = time.Second // the configured timeout
@@ -80,7 +81,7 @@ func TestTimeoutsFollowSlowRequests(t *testing.T) {
 			}
 			wantSame(t, name+": the timeout of a release", l.releaseTimeout(usual), c.wantRelease)
 			wantSame(t, name+": the timeout of a request", l.RequestTimeout(usual), c.wantRequest)
-			if !l.mu.TryLock() {
+			if !l.mu.TryLock() { // A mutex that the last call has left locked would block the next caller.
 				t.Errorf("%s: the mutex is still locked", name)
 			}
 		})

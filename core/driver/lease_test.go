@@ -279,6 +279,7 @@ func TestNightlyTenThousandLeasesShareOneBatch(t *testing.T) {
 				t.Fatalf("lock %d: %v", i, err)
 			}
 		}
+		// Only the two sleeps have taken time, so all locks were indeed acquired at one instant.
 		wantSame(t, "the virtual time of the test", time.Since(start), (1+furtherLeases)*leaseDuration)
 	})
 }

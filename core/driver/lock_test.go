@@ -134,12 +134,13 @@ func TestAGateIsNoPermit(t *testing.T) {
 	const limit = 1
 	f := &fakeBackend{}
 	e := f.defaultEngine(t)
+	// The fake backend stores the three under different keys, so only the engine could make them conflict.
 	semaphore := e.NewSemaphore("a", limit, gatedClaimer{fakeClaimer{f, "permit"}})
 	gate := semaphore.(core.Gated).Gate()
 	for _, l := range []core.Lock{gate, semaphore, f.lock(e, "a")} {
 		h, err := l.TryAcquire(t.Context())
 		if err != nil {
-			t.Fatal(err)
+			t.Fatalf("the gate, the only permit and the lock cannot be held together: %v", err)
 		}
 		defer h.Release(t.Context())
 	}

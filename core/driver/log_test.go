@@ -54,10 +54,11 @@ func (c downClaimer) ReadWord(ctx context.Context) (core.Value, error) {
 	return core.Value{}, err
 }
 
-// Without an observer, a call that waits for an unreachable backend logs "still trying" after a minute, and again
+// Without an observer, a call that waits long for an unreachable backend logs "still trying" after a minute, and again
 // every 15 minutes. The lines stop when the call gives up.
 func TestOutageIsLoggedOnlyWhileACallWaits(t *testing.T) {
-	// This leaves time for one line. A call with less than five minutes to wait would log nothing.
+	// The call ends between the first line and the second. Its deadline must also be over five minutes away, because a
+	// call with a nearer one logs nothing: its caller will soon get the error.
 	const timeout = 10 * time.Minute
 	for op, call := range map[string]func(context.Context, core.Lock) (any, error){
 		"acquire": func(ctx context.Context, l core.Lock) (any, error) { return l.Acquire(ctx) },

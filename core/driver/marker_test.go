@@ -20,12 +20,13 @@ func TestTheFormatOfTheMarker(t *testing.T) {
 	wantSame(t, "the age of the marker", m.age(now), age)
 }
 
-// A failover marker whose time is up to maxMarkerLead ahead of its server's clock is valid. One that is further
-// ahead, as after the clock was set back, must be written anew.
+// To detect a failover, clients store a marker on the server, which says since when that server is the primary. A marker whose
+// time is up to maxMarkerLead ahead of the server's clock is valid. One that is further ahead, as after the clock was set back,
+// must be written anew.
 func TestAMarkerMayBeALittleAhead(t *testing.T) {
 	now := time.UnixMicro(1700000000000000) // any whole microsecond, the unit of a marker
 	for lead, wantValid := range map[time.Duration]bool{maxMarkerLead: true, maxMarkerLead + time.Microsecond: false} {
-		ahead := marker{epoch: "x", since: now.Add(lead).UnixMicro(), server: "a"}
+		ahead := marker{epoch: "any-id", since: now.Add(lead).UnixMicro(), server: "a"}
 		_, valid := markerFor(Sighting{Server: "a", Marker: ahead.String(), Now: now})
 		wantSame(t, fmt.Sprint("valid with a lead of ", lead), valid, wantValid)
 	}

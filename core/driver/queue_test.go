@@ -10,8 +10,8 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
-// If the backend fails a request with an error that is not transient, TryAcquire and Acquire return that error. They
-// also give up their place in the process's own queue, so that a later acquire is not blocked.
+// If the backend fails a request with an error that is not transient, TryAcquire and Acquire return that error, and do not
+// claim that the provider is closed. They also give up their place in the process's own queue, so that a later acquire is not blocked.
 func TestFailedClaimReturnsItsErrorAndLeavesTheLocalQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{onClaim: func(context.Context) error { return errDown }}

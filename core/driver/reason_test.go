@@ -2,6 +2,7 @@ package driver
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -37,43 +38,53 @@ func TestWaitReportsEachChangeOfItsReason(t *testing.T) {
 }
 
 // A stayingQueuer keeps its place through refused logins, as a waiter on Redis does.
-type stayingQueuer struct{ *replyingClaimer }
+type stayingQueuer struct {
+	nopClaimer
+	reasonsBeforeGrant []error // what Wait reports, before it grants the lock
+}
 
-func (q stayingQueuer) Wait(ctx context.Context, busy func(error)) (Claim, error) {
-	busy(core.ErrNotAcquired)
-	busy(errorOf(core.Denied))
-	busy(errorOf(core.Denied))
+func (q *stayingQueuer) Wait(ctx context.Context, busy func(error)) (Claim, error) {
+	for _, reason := range q.reasonsBeforeGrant {
+		busy(reason)
+	}
 	return q.Claim(ctx)
 }
 
-// A backend may keep waiting through an error that somebody must fix, such as a refused login. The observer then gets
-// one EventDegraded, and EventRecovered with the grant. The stayingQueuer reports a holder and two refused logins, and
-// then grants the lock.
+// A backend with its own queue may keep waiting through an error that somebody must fix, such as a refused login. The observer
+// then gets one EventDegraded however often that error comes, and EventRecovered with the grant.
 func TestMistakeThatTheBackendWaitsOutIsObserved(t *testing.T) {
-	server := new(replyingClaimer) // As an observer, it records EventDegraded and EventRecovered.
-	e, err := New(Config{Backend: "test", Observer: server})
+	observer := new(replyingClaimer) // It records only EventDegraded and EventRecovered.
+	e, err := New(Config{Backend: "test", Observer: observer})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer e.Close()
-	h := acquire(t, e.NewLock("a", stayingQueuer{server}))
+	refusedLogin := errorOf(core.Denied)
+	backend := stayingQueuer{reasonsBeforeGrant: []error{core.ErrNotAcquired, refusedLogin, refusedLogin}}
+	h := acquire(t, e.NewLock("a", &backend))
 	defer h.Release(t.Context())
-	if want := []core.EventType{core.EventDegraded, core.EventRecovered}; !slices.Equal(server.events, want) {
-		t.Errorf("the events were %v, want %v", server.events, want)
+	if want := []core.EventType{core.EventDegraded, core.EventRecovered}; !slices.Equal(observer.events, want) {
+		t.Errorf("the events were %v, want %v", observer.events, want)
 	}
 }
 
-// SameReason decides whether a wait has a new reason to report. Each error of the list is the same reason only as
-// itself: they differ in their class, in their advice, or in whether they mean a holder.
+// SameReason decides whether a wait has a new reason to report. Errors are different reasons if they differ in their class, in
+// their advice, or in whether they mean a holder, as any two of the table do. Their text does not count.
 func TestSameReason(t *testing.T) {
-	deniedWithAdvice := errclass.New(core.Denied, errDown, "log in")
-	reasons := []error{nil, errDown, core.ErrNotAcquired, errorOf(core.Unreachable), errorOf(core.Denied), deniedWithAdvice}
-	for i, a := range reasons {
-		for j, b := range reasons {
-			want := i == j
-			if got := SameReason(a, b); got != want {
-				t.Errorf("SameReason(%v, %v) = %t, want %t", a, b, got, want)
-			}
+	reasons := map[string]error{
+		"no reason to wait":             nil,
+		"an error without a class":      errDown,
+		"a holder":                      core.ErrNotAcquired,
+		"the class Unreachable":         errorOf(core.Unreachable),
+		"the class Denied":              errorOf(core.Denied),
+		"the class Denied, with advice": errclass.New(core.Denied, errDown, "log in"),
+	}
+	for nameA, a := range reasons {
+		for nameB, b := range reasons {
+			wantSame(t, "SameReason of "+nameA+" and "+nameB, SameReason(a, b), nameA == nameB)
 		}
 	}
+
+	otherText := errclass.New(core.Denied, errors.New("another text"), "log in")
+	wantSame(t, "SameReason of errors that differ only in their text", SameReason(reasons["the class Denied, with advice"], otherText), true)
 }

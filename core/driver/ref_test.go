@@ -74,7 +74,8 @@ func TestTheCollectorClosesOnlyAProviderThatIsOpen(t *testing.T) {
 	runtime.KeepAlive(ref)
 	collectGarbage()
 
-	// It drops another without closing it. The wait also gives a wrong call for the first time to happen.
+	// It drops another without closing it. By the time that the collector has closed this one, it would have closed
+	// the first one too.
 	dropped := new(fakeBackend).defaultEngine(t)
 	dropped.NewRef(stubProvider{}, dropped.Close)
 	dropped.waitUntil(t, "the dropped provider is closed", func() bool {

@@ -92,8 +92,8 @@ func (s *stallTest) sendFailingRequest() {
 	_, _ = s.lock("refused").TryAcquire(s.Context())
 }
 
-// stallFor causes a stall of the length d, by two failing requests that far apart. The server stays down.
-func (s *stallTest) stallFor(d time.Duration) {
+// failRequestsFor causes a stall of the length d, by two failing requests that far apart. The server stays down.
+func (s *stallTest) failRequestsFor(d time.Duration) {
 	s.sendFailingRequest()
 	time.Sleep(d)
 	s.sendFailingRequest()
@@ -118,10 +118,10 @@ func TestAStallAddsUpWhenCallersGiveUp(t *testing.T) {
 		server func(context.Context) error
 		call   func(s *stallTest) // fails after callTime
 	}{
-		"timeouts on a silent port": {server: neverReply, call: timeOut},
-		"timeouts on a closed port": {server: refuseConnection, call: timeOut},
-		"cancellations":             {server: neverReply, call: func(s *stallTest) { s.acquireAndCancelAfter(callTime) }},
-		"tries on a closed port":    {server: refuseConnection, call: func(s *stallTest) { s.stallFor(callTime) }},
+		"timeouts on a silent port":   {server: neverReply, call: timeOut},
+		"timeouts on a closed port":   {server: refuseConnection, call: timeOut},
+		"cancellations":               {server: neverReply, call: func(s *stallTest) { s.acquireAndCancelAfter(callTime) }},
+		"TryAcquire on a closed port": {server: refuseConnection, call: func(s *stallTest) { s.failRequestsFor(callTime) }},
 		"timeouts of callers that queue behind each other": {server: neverReply, call: func(s *stallTest) {
 			var callers sync.WaitGroup
 			for _, timeout := range []time.Duration{callTime / 4, callTime / 2, callTime * 3 / 4, callTime} {
@@ -131,6 +131,7 @@ func TestAStallAddsUpWhenCallersGiveUp(t *testing.T) {
 			callers.Wait()
 		}},
 		"reads of a value": {server: refuseConnection, call: func(s *stallTest) {
+			// The reads of this lock get no reply, and each times out.
 			lock := s.e.NewLock("a", silentValue{fakeClaimer{s.f, "a"}})
 			_, _ = core.ReadValue(s.Context(), core.Within(lock, callTime))
 		}},
@@ -173,7 +174,7 @@ func TestEachKindOfReplyEndsAStall(t *testing.T) {
 		runStallTest(t, name, func(s *stallTest) {
 			s.holdElsewhere("taken")
 			held := holdUntilCleanup(s.T, s.lock("a"))
-			s.stallFor(outage)
+			s.failRequestsFor(outage)
 			s.setServer(replyNormally)
 			s.wantStalled(outage, "before the reply")
 
@@ -208,7 +209,7 @@ func TestWhatIsNoReplyLeavesAStall(t *testing.T) {
 	} {
 		runStallTest(t, name, func(s *stallTest) {
 			held := holdUntilCleanup(s.T, s.lock("a"))
-			s.stallFor(outage) // The server stays down.
+			s.failRequestsFor(outage) // The server stays down.
 			cause(s, held)
 			s.wantStalled(outage, "afterwards")
 		})
@@ -229,24 +230,28 @@ func TestAStallOfAProcessThatOnlyHolds(t *testing.T) {
 		runStallTest(t, name, func(s *stallTest) {
 			h := acquire(s.T, s.lock("a"))
 			s.setServer(server)
+
+			// By the loss, at least the first renewal has failed or timed out. At most, renewals have failed until the loss.
 			lostAfter(s.T, h, time.Now()) // This waits for the loss.
 			s.wantStalledBetween(renewalTimeout, untilLoss, "at the loss")
 
+			// The engine then tries to release the lost lock for releasesLast. Its last try may come one pause before the end.
 			time.Sleep(time.Minute)
 			s.wantStalledBetween(untilLoss+releasesLast-longestPause, untilLoss+releasesLast, "after the releases in the background")
 		})
 	}
 }
 
-// Activity.Stalled says for how long the backend has left requests unanswered, and must raise no false alarm. A request
-// counts only once it is as old as stallTimeout, the time that a healthy backend may take. A wait for a holder never counts.
+// Activity.Stalled says for how long the backend has left requests unanswered, and must not overstate that. A request counts only
+// once it is as old as stallTimeout, the time that a healthy backend may take. Idle time counts only between two requests that
+// count, and a wait for a holder never does.
 func TestNoStallOnAHealthyBackend(t *testing.T) {
 	const justInTime = stallTimeout - time.Nanosecond
 	runStallTest(t, "one cancelled request does not grow into a long stall", func(s *stallTest) {
 		s.setServer(neverReply)
 		s.acquireAndCancelAfter(stallTimeout)
 		time.Sleep(time.Minute)
-		s.wantStalled(stallTimeout, "a minute later")
+		s.wantStalled(stallTimeout, "a minute later") // only the time of the request itself
 	})
 	runStallTest(t, "requests that are cancelled early do not count", func(s *stallTest) {
 		s.setServer(neverReply)
@@ -264,12 +269,13 @@ func TestNoStallOnAHealthyBackend(t *testing.T) {
 		time.Sleep(justInTime)
 		s.wantStalled(0, "before the reply is late")
 		time.Sleep(time.Nanosecond)
-		s.wantStalled(idle+stallTimeout, "once the reply is late")
+		s.wantStalled(idle+stallTimeout, "once the reply is late") // from the old failure until now
 	})
 	runStallTest(t, "waits for holders in other processes and in this one do not count", func(s *stallTest) {
 		const timeout = time.Hour
 		s.holdElsewhere("taken")
 		holdUntilCleanup(s.T, s.lock("a"))
+		// One waits at the server, one queues behind that waiter, and one behind the holder in this process.
 		for _, name := range []string{"taken", "taken", "a"} {
 			go s.acquireWithTimeout(s.lock(name), timeout)
 		}
@@ -324,7 +330,7 @@ func TestAWaitForAHolderIsNoPartOfAStall(t *testing.T) {
 		go s.acquireWithTimeout(s.e.NewLock("taken", blockingClaimer{fakeClaimer{s.f, "taken"}}), waitForHolder)
 		time.Sleep(waitForHolder - outage - remaining)
 
-		s.stallFor(outage)
+		s.failRequestsFor(outage)
 		time.Sleep(remaining)
 		s.wantStalled(outage, "after the wait has timed out")
 	})
@@ -354,12 +360,13 @@ func TestAStallOfOneServerAmongOthers(t *testing.T) {
 		go s.acquireWithTimeout(silentServer.lock(s.e, "b"), bothEndAt-secondStartsAt)
 		time.Sleep(time.Second)
 
-		// The other server first replies, and then has an outage of its own.
+		// The other server, which has all other locks, first replies, and then has an outage of its own.
 		_ = acquire(s.T, s.lock("c")).Release(s.Context())
 		s.wantStalled(time.Since(start), "after a reply of the other server")
-		s.stallFor(shortOutage)
+		s.failRequestsFor(shortOutage)
 		s.wantStalled(time.Since(start), "during a shorter outage of the other server")
 
+		// Once nothing waits for the silent server, only the other server's outage is left, which no reply has ended.
 		time.Sleep(bothEndAt - time.Since(start))
 		s.wantStalled(shortOutage, "after the acquires on the silent server have ended")
 	})
@@ -373,11 +380,11 @@ func TestAStallBeginsWithTheEarliestRequest(t *testing.T) {
 		silentServer := &fakeBackend{onClaim: neverReply}
 		go s.acquireWithTimeout(silentServer.lock(s.e, "a"), firstTimeout)
 
-		// Two later requests fail while the first one hangs.
+		// Later requests fail while the first one hangs.
 		time.Sleep(time.Second)
-		s.stallFor(time.Second)
+		s.failRequestsFor(time.Second)
 
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // The stall stops growing when the last request, which is the first one sent, has timed out.
 		s.wantStalled(firstTimeout, "after all requests have failed")
 	})
 }
@@ -404,13 +411,18 @@ func TestOneRenewedClaimIsAReply(t *testing.T) {
 			renewBoth := func() {
 				s.e.renew(s.Context(), []lease.Holder{&hold{claim: &fakeClaim{name: "a"}}, &hold{claim: &fakeClaim{name: "b"}}})
 			}
-			s.stallFor(time.Second)
+
+			s.failRequestsFor(time.Second)
+			s.wantStalled(time.Second, "before the renewal")
 			renewBoth()
 			s.wantStalled(0, "after the renewal")
 
-			// A single failed request begins a stall of length 0. It would be longer if it continued an earlier one.
+			// A stall lasts from its first failed request to its last, so a single failure gives 0. This one would give
+			// a second if the old stall had gone on.
 			s.sendFailingRequest()
 			s.wantStalled(0, "after one failed request")
+
+			// This one would give a second if the failed half of the batch had begun a stall.
 			renewBoth()
 			time.Sleep(time.Second)
 			s.sendFailingRequest()
@@ -443,11 +455,13 @@ func TestARefusalIsAReplyAlthoughTheCallerGivesUp(t *testing.T) {
 	)
 	for name, call := range map[string]func(ctx context.Context, s *stallTest){
 		"the next request joins the server's queue": func(ctx context.Context, s *stallTest) {
+			// This backend finds the holder after roundTrip, calls Engine.Replied, and then blocks until ctx ends.
 			claimer := distantClaimer{fakeClaimer: fakeClaimer{s.f, "a"}, e: s.e, roundTrip: roundTrip}
 			_, _ = s.e.NewLock("a", claimer).Acquire(ctx)
 		},
 		"the next request looks up the holder for a try": func(ctx context.Context, s *stallTest) {
 			s.setServer(func(ctx context.Context) error {
+				// The backend has found a holder, and returns that result when its request for the holder's name times out.
 				<-ctx.Done()
 				return core.ErrNotAcquired
 			})

@@ -76,7 +76,7 @@ func TestErrorNamesAShortageOfCPU(t *testing.T) {
 	}
 
 	// Lateness cannot explain a refused login or a refused connection.
-	refusedLogin := tryFailingWith(core.Denied, noReply)
+	refusedLogin := tryFailingWith(core.Denied, noReply) // Only its class differs from the timeout above.
 	refusedConnection := tryFailingWith(core.Unreachable, &net.OpError{Op: "dial", Err: errors.New("refused")})
 	for _, err := range []error{refusedLogin, refusedConnection} {
 		if strings.Contains(err.Error(), "CPU") {

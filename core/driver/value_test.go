@@ -77,6 +77,7 @@ func TestValueCallsRetryTransientErrors(t *testing.T) {
 			brief, cancel := context.WithTimeout(t.Context(), outageLasts/10)
 			err := call(brief)
 			cancel()
+			// The mark of MayPass only tells the engine to retry, and must not reach the caller.
 			wantUnmarked(t, op+" with a deadline", err, errDown)
 			wantError(t, op+" with a deadline", err, context.DeadlineExceeded)
 			if named, ok := errors.AsType[*core.Error](err); !ok || named.Name != l.Name() {
@@ -155,7 +156,7 @@ func TestValueRequestsEndTheirContexts(t *testing.T) {
 	h := acquire(t, l)
 	defer h.Release(t.Context())
 
-	longestAllowed := strings.Repeat("x", core.MaxValue)
+	longestAllowed := strings.Repeat("x", core.MaxValue) // Even this value must reach the backend.
 	wantSame(t, "the error of WriteValue", core.WriteValue(t.Context(), h, longestAllowed), nil)
 	wantError(t, "the context of the write", writeCtxErr(), context.Canceled)
 

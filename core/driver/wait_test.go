@@ -86,10 +86,15 @@ func TestWaitThatHasFoundAHolderOutlasts(t *testing.T) {
 		wantAcquired bool
 		wantEvents   []core.EventType
 	}{
+		// An operator can fix these: a login, a setting, or a missing feature of the server.
 		{err: errorOf(core.Denied), wantAcquired: true, wantEvents: degradedAndRecovered},
 		{err: errorOf(core.Misconfigured), wantAcquired: true, wantEvents: degradedAndRecovered},
 		{err: errorOf(core.Unsupported), wantAcquired: true, wantEvents: degradedAndRecovered},
+
+		// An outage passes by itself, and causes neither event.
 		{err: errorOf(core.Unreachable), wantAcquired: true},
+
+		// These end the wait: a request that the server rejects, an invalid argument, and a deadlock.
 		{err: errorOf(core.Refused), wantAcquired: false},
 		{err: errclass.Invalid("name"), wantAcquired: false},
 		{err: core.ErrDeadlock, wantAcquired: false},
@@ -145,19 +150,22 @@ func TestCrowdWaitsOutAMistake(t *testing.T) {
 		for i := range waiters {
 			startWaiter(t.Context(), i)
 		}
-		time.Sleep(time.Second) // They find the holder.
-		if n := server.replyFor(refusalLasts, errorOf(core.Denied)); n < minRequests || n > maxRequests {
-			t.Errorf("%d requests in %v, want %d to %d", n, refusalLasts, minRequests, maxRequests)
+		time.Sleep(time.Second)                                         // They find the holder.
+		requests := server.replyFor(refusalLasts, errorOf(core.Denied)) // It sleeps for that time. The refusals then go on.
+		if requests < minRequests || requests > maxRequests {
+			t.Errorf("%d requests in %v, want %d to %d", requests, refusalLasts, minRequests, maxRequests)
 		}
 		if err := <-impatient; !core.IsMistake(err) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("the wait that timed out returned %v, want the refused login and the deadline", err)
 		}
 
-		// A new call has never reached the server, and so fails at once. A standby that has reached it before joins the line.
+		// A new call has never reached the server, and so fails at once.
 		start := time.Now()
 		if _, err := core.Within(l, time.Minute).Acquire(t.Context()); !core.IsMistake(err) || time.Since(start) > 0 {
 			t.Errorf("a new call returned %v after %v, want the refused login at once", err, time.Since(start))
 		}
+
+		// AsReturningStandby marks a caller that has reached the server in an earlier call. It joins the end of the line.
 		startWaiter(AsReturningStandby(t.Context()), waiters)
 
 		server.grantFromNowOn()
