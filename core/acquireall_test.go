@@ -141,6 +141,8 @@ func TestPermitsStopWaitingWhenAPermitIsLost(t *testing.T) {
 		p := open(t, nil)
 		s := p.NewSemaphore("a", 2)
 		holdUntilTestEnds(t, s) // Somebody else has one of the two permits.
+
+		// The rival queues ahead of the caller's second request. Otherwise the broken permit would end that wait anyway.
 		rival := func() {
 			go func() {
 				if h, err := s.Acquire(t.Context()); err == nil {
@@ -149,6 +151,8 @@ func TestPermitsStopWaitingWhenAPermitIsLost(t *testing.T) {
 			}()
 			synctest.Wait()
 		}
+
+		// The operator acts while the caller waits.
 		time.AfterFunc(time.Second, func() {
 			all, err := p.Inspect(t.Context(), "a")
 			if err != nil || len(all) != 1 || len(all[0].Holders) != 2 {
@@ -161,6 +165,7 @@ func TestPermitsStopWaitingWhenAPermitIsLost(t *testing.T) {
 				t.Errorf("BreakHolds returned %d, %v; want 1, nil", n, err)
 			}
 		})
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		contested := &contestedSemaphore{Semaphore: s, rival: rival} // The rival queues between the two requests.
@@ -220,7 +225,11 @@ func (l hookLock) Acquire(ctx context.Context) (core.Handle, error) {
 func TestAcquireAllReleasesTheOthersOnAPanic(t *testing.T) {
 	p := open(t, nil)
 	func() {
-		defer func() { _ = recover() }()
+		defer func() {
+			if recover() == nil {
+				t.Error("the panic has not reached the caller")
+			}
+		}()
 		_, _ = core.AcquireAll(t.Context(), p.NewLock("a"), panickingLock{p.NewLock("b")})
 	}()
 	if !isFree(t, p.NewLock("a")) {

@@ -93,8 +93,8 @@ func (u *unobserved) expectAfter(d time.Duration, texts ...string) {
 
 func succeedAtOnce(context.Context) error { return nil }
 
-// leadUntilLost is a function that works until its context ends.
-func leadUntilLost(ctx context.Context) error {
+// workUntilContextEnds blocks until its context ends, and then succeeds.
+func workUntilContextEnds(ctx context.Context) error {
 	<-ctx.Done()
 	return nil
 }
@@ -117,7 +117,7 @@ func TestHealthyProgramsLogNothing(t *testing.T) {
 			for range replicas {
 				p := open(t, &memory.Options{Server: u.server})
 				stops = append(stops, startLoop(t, core.NewJob(p, "report", dueEvery(time.Hour), nil), workTenMinutes))
-				go core.Elect(t.Context(), p.NewLock("leader"), leadUntilLost)
+				go core.Elect(t.Context(), p.NewLock("leader"), workUntilContextEnds)
 			}
 			expectNilError(t, core.NewJob(u, "report", nil, nil).Pause(t.Context(), time.Now().Add(3*time.Hour)))
 			time.Sleep(24*time.Hour + time.Minute) // into a run
@@ -129,8 +129,8 @@ func TestHealthyProgramsLogNothing(t *testing.T) {
 	})
 }
 
-// A job fails every minute. The default log has the first three failures, then one in 15 minutes with
-// the number of those left out, and finally the recovery.
+// A job fails every minute. The default log has the first three failures. Counted from the first, it then has one every
+// 15 minutes, with the number of those left out. Finally it has the recovery.
 func TestFailingLoopIsLoggedRarely(t *testing.T) {
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
 		var repaired atomic.Bool
@@ -140,7 +140,7 @@ func TestFailingLoopIsLoggedRarely(t *testing.T) {
 			}
 			return errMail
 		})()
-		u.expectAfter(time.Minute, "ERROR distlock: job failed backend=memory name=report")
+		u.expectAfter(time.Minute, "ERROR distlock: job failed backend=memory name=report") // minute 1
 		u.expectAfter(30*time.Minute,
 			errMail.Error(), // minute 2
 			errMail.Error(), // minute 3
@@ -202,7 +202,7 @@ func TestReturnedErrorsAreNotLogged(t *testing.T) {
 		// These calls return the backend's failure.
 		u.fail(fs.ErrPermission)
 		expectError(t, job.Loop(t.Context(), succeedAtOnce), fs.ErrPermission)
-		expectError(t, core.Elect(t.Context(), u.NewLock("leader"), leadUntilLost), fs.ErrPermission)
+		expectError(t, core.Elect(t.Context(), u.NewLock("leader"), workUntilContextEnds), fs.ErrPermission)
 		u.fail(errNetwork)
 		expectError(t, core.Do(t.Context(), core.Within(u.NewLock("a"), 2*time.Minute), succeedAtOnce), errNetwork)
 		u.expectAfter(time.Hour) // no line
@@ -212,12 +212,13 @@ func TestReturnedErrorsAreNotLogged(t *testing.T) {
 // An outage that keeps calls waiting is logged after a minute, again every 15 minutes, and when it ends.
 // Each of these is one line, however many calls wait.
 func TestOutageIsLoggedAfterAMinute(t *testing.T) {
+	const oneRepetition = 20 * time.Minute // more than the 15 minutes, and less than twice that
 	calls := map[string]func(ctx context.Context, p core.Provider, name string) error{
 		"Elect": func(ctx context.Context, p core.Provider, name string) error {
-			return core.Elect(ctx, p.NewLock(name), leadUntilLost)
+			return core.Elect(ctx, p.NewLock(name), workUntilContextEnds)
 		},
 		"standby": func(ctx context.Context, p core.Provider, _ string) error {
-			return core.Elect(ctx, p.NewLock("held"), leadUntilLost)
+			return core.Elect(ctx, p.NewLock("held"), workUntilContextEnds)
 		},
 		"Loop": func(ctx context.Context, p core.Provider, name string) error {
 			return core.NewJob(p, name, dueEvery(24*time.Hour), nil).Loop(ctx, succeedAtOnce)
@@ -233,14 +234,14 @@ func TestOutageIsLoggedAfterAMinute(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			testUnobserved(t, func(t *testing.T, u *unobserved) {
 				// Another host leads the election in which "standby" takes part.
-				go core.Elect(t.Context(), open(t, &memory.Options{Server: u.server}).NewLock("held"), leadUntilLost)
+				go core.Elect(t.Context(), open(t, &memory.Options{Server: u.server}).NewLock("held"), workUntilContextEnds)
 				u.fail(errNetwork)
 				for i := range 5 {
 					go call(t.Context(), u, fmt.Sprint(i))
 				}
 				u.expectAfter(time.Minute - time.Second) // no line yet
 				u.expectAfter(time.Second, errNetwork.Error())
-				u.expectAfter(20*time.Minute, "WARN distlock: the backend is unavailable")
+				u.expectAfter(oneRepetition, "WARN distlock: the backend is unavailable")
 				u.repair()
 				u.expectAfter(time.Hour, "INFO distlock: the backend works again")
 			})
@@ -277,13 +278,14 @@ func TestOutageAddsUpOverTheStartsOfALoop(t *testing.T) {
 // A leader loses its lock, and is denied when it campaigns again. That needs an operator, so it is logged at
 // once, unlike an outage. It is logged again after 15 minutes, and when it ends.
 func TestMistakeIsLoggedAtOnce(t *testing.T) {
+	const oneRepetition = 20 * time.Minute                         // more than the 15 minutes, and less than twice that
 	for _, ops := range [][]memory.Op{nil, {memory.OpWriteWord}} { // All requests are denied, or only writes.
 		testUnobserved(t, func(t *testing.T, u *unobserved) {
-			go core.NewElection(u.NewLock("leader"), "host").Run(t.Context(), leadUntilLost)
+			go core.NewElection(u.NewLock("leader"), "host").Run(t.Context(), workUntilContextEnds)
 			u.fail(fs.ErrPermission, ops...)
 			lose(t, u.Provider, "leader")
 			u.expectAfter(time.Second, "leadership was lost", "ERROR distlock: the backend refuses a login")
-			u.expectAfter(20*time.Minute, fs.ErrPermission.Error())
+			u.expectAfter(oneRepetition, fs.ErrPermission.Error())
 			u.repair()
 			u.expectAfter(time.Hour, "the backend works again")
 		})
@@ -294,6 +296,7 @@ func TestMistakeIsLoggedAtOnce(t *testing.T) {
 // Done was called, nor the end of a kept hold by Close, is logged.
 func TestLossOfAKeptHoldIsLogged(t *testing.T) {
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
+		// Two locks are acquired and given to Keep, and the program drops their handles.
 		useAndDrop(t, u.NewLock("kept"), core.Keep)
 		useAndDrop(t, u.NewLock("closed"), core.Keep)
 		watched, err := u.NewLock("watched").Acquire(t.Context())
@@ -301,12 +304,12 @@ func TestLossOfAKeptHoldIsLogged(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer runtime.KeepAlive(watched)
-		_ = watched.Done()
+		_ = watched.Done() // The program can see this loss itself.
 
 		lose(t, u.Provider, "kept")
 		lose(t, u.Provider, "watched")
 		synctest.Wait()
-		u.Close()
+		u.Close() // This ends the hold of "closed".
 		u.expectAfter(0, "was lost backend=memory name=kept")
 	})
 }
@@ -334,14 +337,20 @@ func TestReadsDoNotEndAnOutageOfWrites(t *testing.T) {
 // the limit. In a loop without MaxTime it happens when the run has blocked the whole next interval.
 func TestHungRunIsLogged(t *testing.T) {
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
-		const loopWarning = 3 * time.Hour // The run begins at 01:00, and blocks the hour from 02:00 to 03:00.
-		defer startLoop(t, core.NewJob(u, "loop", dueEvery(time.Hour), nil), leadUntilLost)()
-		limited := core.NewJob(u, "limited", core.Daily(time.UTC), &core.JobOptions{MaxTime: time.Minute})
+		const (
+			maxTime        = time.Minute
+			limitedWarning = maxTime + time.Minute
+			loopWarning    = 3 * time.Hour // The run begins at 01:00, and blocks the hour from 02:00 to 03:00.
+		)
+		defer startLoop(t, core.NewJob(u, "loop", dueEvery(time.Hour), nil), workUntilContextEnds)()
+		limited := core.NewJob(u, "limited", core.Daily(time.UTC), &core.JobOptions{MaxTime: maxTime})
 		go limited.Run(t.Context(), func(context.Context) error {
 			<-t.Context().Done() // The function ignores its own context.
 			return nil
 		})
-		u.expectAfter(loopWarning-time.Minute, "blocks later runs backend=memory name=limited")
+		u.expectAfter(limitedWarning - time.Second) // no line yet
+		u.expectAfter(time.Second, "blocks later runs backend=memory name=limited")
+		u.expectAfter(loopWarning - limitedWarning - time.Minute) // no line until a minute before loopWarning
 		u.expectAfter(time.Minute, "blocks later runs backend=memory name=loop")
 	})
 }

@@ -15,9 +15,9 @@ import (
 
 type workFunc = func(context.Context) error
 
-// openFailing returns a provider with that lease, or with sessions if lease is 0. After a call of failFor, the
+// openWithOutageSwitch returns a provider with that lease, or with sessions if lease is 0. After a call of failFor, the
 // operations ops on the name "a" fail for that long.
-func openFailing(t *testing.T, lease time.Duration, ops ...memory.Op) (p *memory.Provider, failFor func(time.Duration)) {
+func openWithOutageSwitch(t *testing.T, lease time.Duration, ops ...memory.Op) (p *memory.Provider, failFor func(time.Duration)) {
 	var until atomic.Int64
 	p = open(t, &memory.Options{Lease: lease, Fault: func(_ context.Context, m memory.Message) error {
 		if m.Name == "a" && slices.Contains(ops, m.Op) && time.Now().UnixNano() < until.Load() {
@@ -28,9 +28,9 @@ func openFailing(t *testing.T, lease time.Duration, ops ...memory.Op) (p *memory
 	return p, func(d time.Duration) { until.Store(time.Now().Add(d).UnixNano()) }
 }
 
-// checkLostAfterWork requires ErrLost, and nothing that looks like a failed acquire: a caller would retry that, and
+// expectNonRetryableLoss requires ErrLost, and nothing that looks like a failed acquire: a caller would retry that, and
 // repeat its work.
-func checkLostAfterWork(t *testing.T, err error) {
+func expectNonRetryableLoss(t *testing.T, err error) {
 	t.Helper()
 	_, named := errors.AsType[*core.Error](err)
 	likeAnAcquire := core.Retryable(err) || core.IsMistake(err) || errors.Is(err, core.ErrUnavailable) || errors.Is(err, core.ErrNotAcquired)
@@ -74,15 +74,15 @@ func TestFailedReleaseAfterFinishedWork(t *testing.T) {
 		for _, lease := range []time.Duration{noLease, time.Hour} {
 			t.Run(name+"/"+lease.String(), func(t *testing.T) {
 				testUnobserved(t, func(t *testing.T, u *unobserved) {
-					p, failFor := openFailing(t, lease, memory.OpRelease)
+					p, failFor := openWithOutageSwitch(t, lease, memory.OpRelease)
 					calls := 0
 					err := c.call(p, func(context.Context) error {
 						calls++
-						failFor(outage)
+						failFor(outage) // From now on releases fail.
 						return nil
 					})
 					if lease == noLease && !c.writes {
-						checkLostAfterWork(t, err)
+						expectNonRetryableLoss(t, err)
 					} else if err != nil {
 						t.Errorf("got %v after finished work, want nil", err)
 					}
@@ -105,7 +105,7 @@ func TestFailedReleaseAfterFinishedWork(t *testing.T) {
 func TestReleaseKeepsTheErrorThatDoExcuses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const lease = time.Hour
-		p, failFor := openFailing(t, lease, memory.OpRelease)
+		p, failFor := openWithOutageSwitch(t, lease, memory.OpRelease)
 		failure := errors.New("the card was declined")
 		var h core.Handle
 		err := core.Do(t.Context(), p.NewLock("a"), func(ctx context.Context) error {
@@ -127,8 +127,8 @@ func TestReleaseKeepsTheErrorThatDoExcuses(t *testing.T) {
 func TestLeaseOfOneMemberExcusesNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const lease, noLease = time.Hour, 0
-		leased, failLeased := openFailing(t, lease, memory.OpRelease)
-		session, failSession := openFailing(t, noLease, memory.OpRelease)
+		leased, failLeased := openWithOutageSwitch(t, lease, memory.OpRelease)
+		session, failSession := openWithOutageSwitch(t, noLease, memory.OpRelease)
 		h, err := core.AcquireAll(t.Context(), leased.NewLock("a"), session.NewLock("a"))
 		if err != nil {
 			t.Fatal(err)
@@ -136,7 +136,7 @@ func TestLeaseOfOneMemberExcusesNoOther(t *testing.T) {
 		// Both backends are down when Hold releases the locks.
 		failLeased(time.Second)
 		failSession(time.Second)
-		checkLostAfterWork(t, core.Hold(t.Context(), h, succeedAtOnce))
+		expectNonRetryableLoss(t, core.Hold(t.Context(), h, succeedAtOnce))
 	})
 }
 
@@ -145,11 +145,11 @@ func TestLeaseOfOneMemberExcusesNoOther(t *testing.T) {
 func TestLossInAnOutageIsNotRetryable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const lease = time.Second
-		p, failFor := openFailing(t, lease, memory.OpRenew)
+		p, failFor := openWithOutageSwitch(t, lease, memory.OpRenew)
 		failFor(time.Hour)
 
 		// The function returns nil after the loss.
-		checkLostAfterWork(t, core.Do(t.Context(), p.NewLock("a"), leadUntilLost))
+		expectNonRetryableLoss(t, core.Do(t.Context(), p.NewLock("a"), workUntilContextEnds))
 
 		// The function returns the cause of the loss.
 		err := core.Do(t.Context(), p.NewLock("a"), func(ctx context.Context) error {
@@ -167,7 +167,7 @@ func TestLossInAnOutageIsNotRetryable(t *testing.T) {
 func TestUnrecordedSuccessIsNotRetryable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const noLease = 0
-		p, failFor := openFailing(t, noLease, memory.OpWriteWord)
+		p, failFor := openWithOutageSwitch(t, noLease, memory.OpWriteWord)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		err := core.Once(ctx, p.NewLock("a"), midnight, func(context.Context) error {
@@ -189,7 +189,7 @@ func TestLostLeadershipIsLogged(t *testing.T) {
 		go func() {
 			ended <- core.Elect(t.Context(), u.NewLock("a"), func(ctx context.Context) error {
 				<-unblock
-				return leadUntilLost(ctx)
+				return workUntilContextEnds(ctx)
 			})
 		}()
 		const line = "leadership was lost backend=memory name=a"

@@ -135,7 +135,8 @@ func TestDoWithTheCallersContext(t *testing.T) {
 // Do returns the error of a failed release if the hold has no lease, even though its function has succeeded.
 func TestDoReportsAFailedRelease(t *testing.T) {
 	failure := errors.New("connection reset")
-	l := loggedLock{Lock: open(t, nil).NewLock("a"), callLog: &callLog{}, release: failure} // Its Release returns failure.
+	withoutLeases := open(t, &memory.Options{Lease: 0})
+	l := loggedLock{Lock: withoutLeases.NewLock("a"), callLog: &callLog{}, release: failure} // Its Release returns failure.
 	err := core.Do(t.Context(), l, func(context.Context) error { return nil })
 	if !errors.Is(err, failure) {
 		t.Errorf("Do returned %v; it must report that the release failed", err)

@@ -27,8 +27,11 @@ func (l *firstReadFails) ReadWord(ctx context.Context) (core.Value, error) {
 // Before it campaigns, Run reads the lock's value to check that the lock suits an election. If a short outage makes
 // that read fail, Run still campaigns and leads.
 func TestElectionCampaignsAlthoughItsFirstReadFails(t *testing.T) {
-	election := core.NewElection(&firstReadFails{Lock: open(t, nil).NewLock("a")}, "me")
-	expectError(t, election.Run(t.Context(), succeed), nil)
+	lock := &firstReadFails{Lock: open(t, nil).NewLock("a")}
+	expectNilError(t, core.NewElection(lock, "me").Run(t.Context(), succeed))
+	if !lock.failed.Load() {
+		t.Error("no read has failed, because Run has not read the value")
+	}
 }
 
 // A refused permission ends Run only at start-up, where it points to a wrong setting. A candidate that has once got the
@@ -51,6 +54,9 @@ func TestElectionWaitsOutAMistakeAfterAnEarlyLoss(t *testing.T) {
 			}
 			return nil
 		}
-		expectError(t, core.NewElection(f.host("a").NewLock("a"), "me").Run(t.Context(), succeed), nil)
+		expectNilError(t, core.NewElection(f.host("a").NewLock("a"), "me").Run(t.Context(), succeed))
+		if time.Now().Before(repaired) {
+			t.Errorf("Run has returned at %v, want after the repair at %v", time.Now(), repaired)
+		}
 	})
 }

@@ -95,14 +95,15 @@ func countRetries(t *testing.T, op memory.Op, err error, reached bool, call func
 }
 
 // The table in internal/wait/rule.go says which errors each kind of call retries. Here a fake backend always fails
-// one kind of request, and the test counts the retries of each public call, for each class of error.
+// one kind of request, and the test counts the retries of each public call, for each class of error. A call that
+// retries until its deadline counts as endless.
 func TestCallsFollowTheErrorTable(t *testing.T) {
 	of := func(class core.ErrorClass) error { return errclass.New(class, errors.New(string(class)), "") }
 	errorsByKind := map[string][]error{
 		"transient": {driver.MayPass(of(core.Unreachable))}, // an outage that the backend has marked as passing
 		"outage":    {of(core.Unreachable), of(core.NotReady)},
-		"refusal":   {of(core.Refused)},
-		"mistake":   {of(core.Denied), of(core.Misconfigured), of(core.Unsupported)},
+		"refusal":   {of(core.Refused)},                                              // as for a full disk
+		"mistake":   {of(core.Denied), of(core.Misconfigured), of(core.Unsupported)}, // a wrong setting
 		"other":     {errclass.Invalid("argument")},
 	}
 	type retries map[string]int // by kind of error; a kind that is left out is returned at once
@@ -111,14 +112,14 @@ func TestCallsFollowTheErrorTable(t *testing.T) {
 		forAMinute = 60 // finalWriteRetries, a second apart
 	)
 	rows := []struct {
-		name    string
-		failing memory.Op
-		first   retries // of a new call
-		reached retries // of a call that has reached its backend before
+		name    string    // of the row in rule.go
+		failing memory.Op // the request that always fails
+		first   retries   // of a new call, whose settings may be wrong
+		reached retries   // of a call that has reached its backend before, so its settings have worked
 		call    func(context.Context, *failingProvider) error
 	}{
 		{
-			name:    "Try",
+			name:    "Try", // It retries nothing.
 			failing: memory.OpClaim,
 			call: func(ctx context.Context, p *failingProvider) error {
 				_, err := p.NewLock("a").TryAcquire(ctx)
@@ -154,7 +155,7 @@ func TestCallsFollowTheErrorTable(t *testing.T) {
 			},
 		},
 		{
-			name:    "Election",
+			name:    "Election", // the write of the leader's description
 			failing: memory.OpWriteWord,
 			first:   retries{"transient": endless, "outage": endless, "refusal": endless},
 			reached: retries{"transient": endless, "outage": endless, "refusal": endless, "mistake": fewTimes},
@@ -163,7 +164,7 @@ func TestCallsFollowTheErrorTable(t *testing.T) {
 			},
 		},
 		{
-			name:    "JobStart",
+			name:    "JobStart", // the writes before the function
 			failing: memory.OpWriteWord,
 			first:   retries{"transient": endless},
 			reached: retries{"transient": endless, "mistake": fewTimes},
@@ -172,7 +173,7 @@ func TestCallsFollowTheErrorTable(t *testing.T) {
 			},
 		},
 		{
-			name:    "OnceStart",
+			name:    "OnceStart", // the trial write before the function
 			failing: memory.OpWriteWord,
 			first:   retries{"transient": endless},
 			reached: retries{"transient": endless, "mistake": fewTimes},
@@ -181,7 +182,7 @@ func TestCallsFollowTheErrorTable(t *testing.T) {
 			},
 		},
 		{
-			name:    "LoopStart",
+			name:    "LoopStart", // the first read of a loop
 			failing: memory.OpReadWord,
 			first:   retries{"transient": endless, "outage": endless, "refusal": endless},
 			reached: retries{"transient": endless, "outage": endless, "refusal": endless, "mistake": endless},
@@ -190,7 +191,7 @@ func TestCallsFollowTheErrorTable(t *testing.T) {
 			},
 		},
 		{
-			name:    "FinalWrite",
+			name:    "FinalWrite", // the write that records a finished run
 			failing: memory.OpWriteWord,
 			first:   retries{"transient": endless, "refusal": forAMinute, "mistake": forAMinute},
 			reached: retries{"transient": endless, "refusal": forAMinute, "mistake": forAMinute},

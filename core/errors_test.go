@@ -42,6 +42,7 @@ func TestErrorText(t *testing.T) {
 			want: `held by worker (pid 42) on db1 since 2026-11-22T09:30:00Z`,
 		},
 		{
+			// Each control character (ESC, CR, LF, U+009B, NUL, DEL) becomes "?". The last byte is no UTF-8, and becomes U+FFFD.
 			err:  &core.HeldError{Holder: core.Holder{Owner: core.Owner{Program: "ev\x1b[31mil\r\n", Host: "d\u009bb\x00\x7f\x9b"}}},
 			want: "held by ev?[31mil?? on d?b??\ufffd",
 		},
@@ -70,6 +71,9 @@ func TestLongNameIsCutBetweenCharacters(t *testing.T) {
 	err := &core.Error{Op: "acquire", Name: "x" + strings.Repeat("é", 100), Err: core.ErrInvalid}
 	if got := err.Error(); strings.Contains(got, `\x`) || strings.ContainsRune(got, '\ufffd') {
 		t.Errorf("a name was cut within a character: %s", got)
+	}
+	if want := `"x` + strings.Repeat("é", (80-len("x"))/len("é")) + `"...`; !strings.Contains(err.Error(), want) {
+		t.Errorf("the error is %s, want the name as %s", err, want)
 	}
 }
 

@@ -159,9 +159,11 @@ func TestWaitForOneselfSaysSo(t *testing.T) {
 // error gives the hint about the caller's own hold and then the cancellation, and the default log has the hint too.
 func TestCancelledWaitForAWrappedHoldNamesItsCauses(t *testing.T) {
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
-		_, h := under(t.Context(), t, u.NewLock("a"))
-		ctx, cancel := core.WithHandle(t.Context(), offsetHandle{h})
+		_, h := under(t.Context(), t, u.NewLock("a")) // This holds the lock until the test ends.
+		wrapper := offsetHandle{h}                    // Any wrapper with Unwrap would do.
+		ctx, cancel := core.WithHandle(t.Context(), wrapper)
 		time.AfterFunc(time.Minute, cancel)
+
 		const endOfHint = "hold)" // The hint ends with "Reentrant and HandleOf use the caller's hold)".
 		const wantSuffix = endOfHint + "; gave up waiting: context canceled"
 		if _, err := u.NewLock("a").Acquire(ctx); !strings.HasSuffix(err.Error(), wantSuffix) {

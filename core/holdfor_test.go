@@ -38,9 +38,9 @@ func TestHoldForLastsForItsTime(t *testing.T) {
 func TestHoldForNamesTheAlternative(t *testing.T) {
 	p := open(t, nil) // without leases
 	for lock, want := range map[core.Lock]string{
-		p.NewLock("a"):                "use Once",
-		p.NewSemaphore("a", 1):        "NewLock",
-		core.Writer(p.NewRWLock("a")): "use Once",
+		p.NewLock("a"):                "use Once", // the right kind of lock, but the backend has no leases
+		p.NewSemaphore("a", 1):        "NewLock",  // the wrong kind; the error names the right one
+		core.Writer(p.NewRWLock("a")): "use Once", // the wrong kind too; Once is the alternative for any lock
 	} {
 		err := core.HoldFor(t.Context(), lock, time.Minute)
 		if !errors.Is(err, errors.ErrUnsupported) || !strings.Contains(err.Error(), want) || !isFree(t, lock) {

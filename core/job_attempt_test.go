@@ -83,13 +83,13 @@ func TestJobThatKeepsFailingIsNotHealthyWhileItRuns(t *testing.T) {
 
 		// A crash and two failures, and then a success.
 		crashDuringRun(t, job)
-		attempt(healthy, errWork)
-		attempt("running after 2 attempts without a success", errWork)
+		attempt(healthy, errWork)                                      // the one normal repetition
+		attempt("running after 2 attempts without a success", errWork) // the crash and the first failure
 		nextDay()
-		attempt("running after 3 attempts", nil)
+		attempt("running after 3 attempts", nil) // This one succeeds.
 		expectHealthy(t, job)
 
-		// A single failure counts on the next day, whose run is stopped.
+		// On the next day even a single failure is a problem. That day's run is stopped, which ends the series.
 		nextDay()
 		attempt(healthy, errWork)
 		nextDay()
@@ -97,11 +97,16 @@ func TestJobThatKeepsFailingIsNotHealthyWhileItRuns(t *testing.T) {
 		nextDay()
 		attempt(healthy, errWork)
 
-		// A success of Once ends the series too, and so does a reset.
+		// The last attempt has failed. A success of Once ends that new series too.
 		expectNilError(t, core.Once(t.Context(), f.host("b").NewLock("report"), time.Now(), succeed))
 		nextDay()
 		attempt(healthy, errWork)
+
+		// So does a reset, both for the same day and for the next.
 		expectNilError(t, job.Reset(t.Context()))
+		attempt(healthy, errWork)
+		expectNilError(t, job.Reset(t.Context()))
+		nextDay()
 		attempt(healthy, nil)
 	})
 }
@@ -173,7 +178,8 @@ func TestJobRetryDelayEndsWithTheContextOrASuccess(t *testing.T) {
 		expectError(t, f.dailyJobOn("a", opts).Run(ctx, failWithErrWork), errWork)
 
 		// A host that may not wait for the rest of the delay learns when it ends.
-		for _, wait := range []time.Duration{tryLockOnce, delay - timeout - time.Minute} {
+		const restOfDelay = delay - timeout
+		for _, wait := range []time.Duration{tryLockOnce, restOfDelay - time.Minute} {
 			err := f.dailyJobOn("b", core.JobOptions{RetryDelay: delay, Wait: wait}).Run(t.Context(), panicIfCalled)
 			delayed, ok := errors.AsType[*core.RetryDelayError](err)
 			if !ok || !delayed.Until.Equal(until) || !errors.Is(err, core.ErrNotAcquired) {
@@ -181,9 +187,10 @@ func TestJobRetryDelayEndsWithTheContextOrASuccess(t *testing.T) {
 			}
 		}
 
-		// Host b waits, and fails too. Halfway through the second delay, host c forces two runs.
+		// Host b waits, and fails too. Halfway through the second delay, host c forces a failure and a success.
+		// So host b finds the day done when it wants to retry.
 		var retrying sync.WaitGroup
-		retrying.Go(func() { expectError(t, f.dailyJobOn("b", opts).Run(t.Context(), fail), core.ErrDone) })
+		retrying.Go(func() { expectError(t, f.dailyJobOn("b", opts).Run(t.Context(), failWithErrWork), core.ErrDone) })
 		time.Sleep(delay + delay/2)
 		expectError(t, f.dailyJobOn("c", opts).Force(t.Context(), failWithErrWork), errWork)
 		expectNilError(t, f.dailyJobOn("c", opts).Force(t.Context(), succeed))
@@ -279,16 +286,18 @@ func (e exitError) ExitCode() int { return int(e) }
 func TestJobHistoryHasTheCause(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		const (
-			failedCode = 3
-			killedCode = 137
+			failedCode = 3   // the exit code of the command of host c
+			killedCode = 137 // that of host b, whose command is killed after the loss; the history must not blame it
 		)
 		crashDuringRun(t, f.dailyJobOn("a", core.JobOptions{}))
 		job := f.dailyJobOn("b", core.JobOptions{})
 		expectHistoryNewestFirst(t, job, "a interrupted")
 
+		// Host b reports the interrupted attempt of host a before it starts its own.
 		err := job.Run(t.Context(), func(ctx context.Context) error {
 			interrupted := f.expectNewEvents("started interrupted started")[1]
-			if interrupted.Attempt != 1 || !strings.Contains(interrupted.Err.Error(), "on a,") {
+			namesHostA := strings.Contains(interrupted.Err.Error(), "on a,")
+			if interrupted.Attempt != 1 || !namesHostA {
 				t.Errorf("the event is %+v, want attempt 1 on host a", interrupted)
 			}
 			expectHistoryNewestFirst(t, job, "b running", "a interrupted")
@@ -317,8 +326,12 @@ func TestJobHistoryIsBounded(t *testing.T) {
 			kept       = 20         // see Job.History
 			attempts   = 2*kept + 5 // The storage is a ring, which wraps twice.
 			hostLength = 64         // A stored host name is cut to this length.
+
+			// Any intervals do. These differ, so that large records and resets meet different places of the ring.
+			largeEvery = 10
+			resetEvery = 7
 		)
-		// The largest record has long texts, in characters that JSON escapes.
+		// The largest record has texts that are longer than what is stored of them, in characters that JSON escapes.
 		longError := errors.New(strings.Repeat("<", 999))
 		longOwner := core.Owner{Program: strings.Repeat("\u2028", 99), Host: strings.Repeat(`"`, 99), PID: math.MinInt32}
 
@@ -326,13 +339,13 @@ func TestJobHistoryIsBounded(t *testing.T) {
 		for i := range attempts {
 			host := fmt.Sprint(i)
 			job := f.dailyJobOn(host, core.JobOptions{})
-			if i%10 == 9 { // Now and then the record is as large as possible, and has another schedule.
+			if i%largeEvery == largeEvery-1 { // This record is as large as possible, and has another schedule.
 				schedule := dueEvery(time.Duration(i+1) * time.Second)
 				job = core.NewJob(f.host(""), "report", schedule, &core.JobOptions{Owner: longOwner, MaxTime: time.Hour})
 				host = strings.Repeat("?", hostLength) // Quotes are stored as question marks.
 			}
 			_ = job.Force(t.Context(), func(context.Context) error { return longError })
-			if i%7 == 0 { // now and then
+			if i%resetEvery == 0 {
 				expectNilError(t, job.Reset(t.Context()))
 			}
 			want = slices.Insert(want, 0, host+" failed")
@@ -395,7 +408,7 @@ func TestJobLimitsStandbys(t *testing.T) {
 		// Host c is one too many during the run.
 		time.Sleep(time.Minute)
 		job := f.dailyJobOn("c", opts)
-		start := time.Now()
+		start := time.Now() // A daily job has no fixed due time, so Slot is the time of the refused start.
 		err := job.Run(t.Context(), panicIfCalled)
 		refused, ok := errors.AsType[*core.StandbyError](err)
 		if !ok || !refused.Slot.Equal(start) || !errors.Is(err, core.ErrNotAcquired) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -115,18 +116,18 @@ func TestJobDoesNotSwapItsRecordAfterAnUnconfirmedWrite(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		var steps []string
 		b := &hookedBackend{LockProvider: f.host("a"), onlyNames: "\x00run:"} // the run record
-		// The fake never confirms a swap, and its first write under the lock fails.
-		b.onSwap = func() { steps = append(steps, "swap") }
-		writeErr := core.ErrLost
+		b.onSwap = func() { steps = append(steps, "unconfirmed swap") }       // The fake confirms no swap.
 		b.beforeWrite = func() error {
+			if !slices.Contains(steps, "failed write") { // The first write under the lock fails, which forces a third try.
+				steps = append(steps, "failed write")
+				return core.ErrLost
+			}
 			steps = append(steps, "write")
-			err := writeErr
-			writeErr = nil
-			return err
+			return nil
 		}
 		err := core.NewJob(b, "report", core.Daily(time.UTC), nil).Run(t.Context(), func(context.Context) error {
-			if got, want := strings.Join(steps, ","), "swap,write,write"; got != want {
-				t.Errorf("the steps before the run are %q, want %q", got, want)
+			if want := []string{"unconfirmed swap", "failed write", "write"}; !slices.Equal(steps, want) {
+				t.Errorf("the steps before the run are %q, want %q", steps, want)
 			}
 			return nil
 		})
@@ -137,23 +138,27 @@ func TestJobDoesNotSwapItsRecordAfterAnUnconfirmedWrite(t *testing.T) {
 // After a failover a backend grants no lock for a while. If that pause has used up a job's wait, the job
 // waits for the end of the pause, and then for the lock once more.
 func TestJobWaitsOnceMoreAfterAFailover(t *testing.T) {
-	const leastSecondWait = 2 * time.Second // minWaitAfterPause
+	const leastSecondWait = 2 * time.Second // the product's minWaitAfterPause
 	for _, test := range []struct{ wait, grantTakes time.Duration }{
-		{wait: time.Millisecond, grantTakes: leastSecondWait / 2}, // A short wait is lengthened.
-		{wait: 0, grantTakes: time.Hour},                          // A wait without a limit gets none.
+		{wait: time.Millisecond, grantTakes: leastSecondWait / 2}, // The second wait lasts leastSecondWait, not a millisecond.
+		{wait: 0, grantTakes: time.Hour},                          // A Wait of 0 has no limit, also the second time.
 	} {
 		inFleet(t, func(t *testing.T, f *fleet) {
 			grantSlowly := func(ctx context.Context) error { return driver.Sleep(ctx, test.grantTakes) }
-			b := &hookedBackend{LockProvider: f.host("a"), awaitPause: func() { time.Sleep(time.Minute) }}
-			b.beforeAcquires = append(b.beforeAcquires, timeOutInOutage, grantSlowly) // the first acquire, and the second
+			b := &hookedBackend{
+				LockProvider: f.host("a"),
+				// The first acquire times out during the pause. The second succeeds if the job waits long enough.
+				beforeAcquires: []func(context.Context) error{timeOutInOutage, grantSlowly},
+				awaitPause:     func() { time.Sleep(time.Minute) }, // the rest of the pause
+			}
 			job := core.NewJob(b, "report", core.Daily(time.UTC), &core.JobOptions{Wait: test.wait})
 			expectNilError(t, job.Run(t.Context(), succeed))
 		})
 	}
 }
 
-// The backend is unavailable until the next day's run is due. The call then fails with ErrOvertaken, and does
-// not go on to wait for the pause that follows a failover.
+// After a failover a backend grants no lock for a while, and a job whose wait has timed out normally waits for the end of
+// that pause. But if the outage has lasted until the next day's run is due, the call fails with ErrOvertaken at once.
 func TestAnOvertakenJobDoesNotWaitForAFailover(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		b := &hookedBackend{LockProvider: f.host("a"), awaitPause: func() { t.Error("the call waits for the pause") }}
@@ -173,20 +178,20 @@ func TestJobWaitsOutAMistakeAfterARetryDelay(t *testing.T) {
 		_ = f.dailyJobOn("a", core.JobOptions{}).Run(t.Context(), fail)
 		start := time.Now()
 
-		// The backend refuses one acquire: the first after the delay.
-		b := &hookedBackend{LockProvider: f.host("b")}
-		var refuseAfterDelay func(context.Context) error
-		refuseAfterDelay = func(ctx context.Context) error {
-			if time.Since(start) >= delay {
-				return refuseThePassword(ctx)
-			}
-			b.beforeAcquires = append(b.beforeAcquires, refuseAfterDelay) // Each hook is used only once.
-			return nil
+		// Host b gets the lock, and finds that it must wait for the delay. Its second acquire is refused.
+		var refusedAfter time.Duration
+		allow := func(context.Context) error { return nil }
+		refuse := func(ctx context.Context) error {
+			refusedAfter = time.Since(start)
+			return refuseThePassword(ctx)
 		}
-		b.beforeAcquires = append(b.beforeAcquires, refuseAfterDelay)
+		b := &hookedBackend{LockProvider: f.host("b"), beforeAcquires: []func(context.Context) error{allow, refuse}}
 
 		job := core.NewJob(b, "report", core.Daily(time.UTC), &core.JobOptions{RetryDelay: delay})
 		expectNilError(t, job.Run(t.Context(), succeed))
+		if refusedAfter != delay {
+			t.Errorf("the login was refused after %v, want at the end of the delay of %v", refusedAfter, delay)
+		}
 	})
 }
 
@@ -226,9 +231,12 @@ func TestAFailedFinalWriteIsAnOutageOnlyWithoutAReply(t *testing.T) {
 		cause           error
 		wantUnavailable bool
 	}{
-		{cause: context.Canceled, wantUnavailable: true},                 // The write's own time limit has cancelled it.
-		{cause: fmt.Errorf("%w: %w", core.ErrLost, core.ErrUnavailable)}, // This is reported as a lost lock.
-		{cause: fs.ErrExist}, // any other reply
+		// No reply: only its own time limit cancels the write.
+		{cause: context.Canceled, wantUnavailable: true},
+		// An outage has cost the lock. Once reports the loss and hides the outage, which would look like a failed acquire.
+		{cause: fmt.Errorf("%w: %w", core.ErrLost, core.ErrUnavailable), wantUnavailable: false},
+		// The backend has replied with some other error.
+		{cause: fs.ErrExist, wantUnavailable: false},
 	} {
 		inFleet(t, func(t *testing.T, f *fleet) {
 			var writeErr error

@@ -17,12 +17,13 @@ func TestSlotOfAStart(t *testing.T) {
 		day      = 24 * time.Hour
 		maxEarly = 5 * time.Minute // see SlotAt
 	)
-	base := midnight.Truncate(day) // a due time of both schedules; start and wantSlot count from it
+	// base is a due time of both schedules, from which start and wantSlot count. Its zone must not matter.
+	base := time.Date(2026, 12, 20, 0, 0, 0, 0, time.UTC).In(time.FixedZone("CET", 3600))
 	for _, test := range []struct{ every, start, wantSlot time.Duration }{
-		{every: day, start: 13 * time.Hour, wantSlot: 0},
+		{every: day, start: 13 * time.Hour, wantSlot: 0}, // The next is nearer, but hours away.
 		{every: day, start: day - maxEarly - time.Nanosecond, wantSlot: 0},
 		{every: day, start: day - maxEarly, wantSlot: day},
-		{every: time.Minute, start: 30 * time.Second, wantSlot: 0},
+		{every: time.Minute, start: 30 * time.Second, wantSlot: 0}, // Both are equally near.
 		{every: time.Minute, start: 31 * time.Second, wantSlot: time.Minute},
 	} {
 		if got := core.SlotAt(dueEvery(test.every), base.Add(test.start)).Sub(base); got != test.wantSlot {
@@ -58,8 +59,11 @@ func TestJobGrace(t *testing.T) {
 		schedule            core.Schedule
 		grace, overdueAfter time.Duration
 	}{
-		{schedule: dueEvery(day), overdueAfter: day + 5*time.Minute}, // the default for due times
-		{schedule: core.Daily(time.UTC), overdueAfter: day + day},    // the default for a period: all of it
+		// dueEvery is due at a moment, as a cron expression is. The default Grace is then five minutes.
+		{schedule: dueEvery(day), overdueAfter: day + 5*time.Minute},
+		// Daily allows the run at any time of the day. The default Grace is then that whole day.
+		{schedule: core.Daily(time.UTC), overdueAfter: day + day},
+		// An explicit Grace replaces both defaults.
 		{schedule: dueEvery(day), grace: 2 * time.Hour, overdueAfter: day + 2*time.Hour},
 		{schedule: core.Daily(time.UTC), grace: 2 * time.Hour, overdueAfter: day + 2*time.Hour},
 	} {
@@ -85,7 +89,7 @@ func TestJobNoticesAnotherSchedule(t *testing.T) {
 		daily := core.NewJob(p, "backup", dueEvery(24*time.Hour), nil)
 		expectNilError(t, hourly.Run(ctx, succeed))
 
-		// The schedule is changed, so the job is no longer due each hour.
+		// The schedule is changed to daily. Its first start finds midnight done, and reports the change; its second does not.
 		err := daily.Run(ctx, panicIfCalled)
 		expectError(t, err, core.ErrDone)
 		expectError(t, err, core.ErrOtherSchedule)
@@ -94,19 +98,21 @@ func TestJobNoticesAnotherSchedule(t *testing.T) {
 		expectError(t, daily.Run(ctx, panicIfCalled), core.ErrDone)
 		f.expectNewEvents("skipped")
 		time.Sleep(3 * time.Hour)
-		expectHealthy(t, daily)
+		expectHealthy(t, daily) // The job is no longer due each hour.
 
-		// The former schedule is still in use. Its further attempts and runs do not hide that.
+		// At 03:00 the hourly schedule comes back. A second attempt by it does not hide the problem.
 		_ = hourly.Run(ctx, fail)
 		expectNilError(t, hourly.Run(ctx, succeed))
 		f.expectNewEvents("schedule_differs started failed started succeeded")
+
+		// Nor do its runs up to and including the next midnight, when the daily schedule should start again.
 		nextDailyStart := dueEvery(24 * time.Hour).Next(time.Now())
 		for !time.Now().After(nextDailyStart) {
 			expectProblem(t, daily, "two schedules")
 			time.Sleep(time.Hour)
 			expectNilError(t, hourly.Run(ctx, succeed))
 		}
-		expectHealthy(t, daily) // The daily start has not come.
+		expectHealthy(t, daily) // It is 01:00, and the daily start has not come.
 	})
 }
 
@@ -165,6 +171,8 @@ func TestJobForgetsAStrayStart(t *testing.T) {
 		stray := core.NewJob(f.host("b"), "report", dueEvery(day), nil)
 		expectNilError(t, job.Run(t.Context(), succeed))
 		time.Sleep(time.Hour)
+
+		// Each start differs from the one before it. When the monthly schedule comes back, two count as in use.
 		expectError(t, stray.Run(t.Context(), panicIfCalled), core.ErrOtherSchedule)
 		expectError(t, job.Run(t.Context(), panicIfCalled), core.ErrOtherSchedule)
 
@@ -206,15 +214,15 @@ func TestJobForceUndoesTheNearestSlot(t *testing.T) {
 			inFleet(t, func(t *testing.T, f *fleet) {
 				ctx := t.Context()
 				p := f.host("a")
-				due := time.Now().Add(24 * time.Hour)
-				job := core.NewJob(p, "a", dueEvery(24*time.Hour), nil)
+				due := time.Now().Add(24 * time.Hour) // the coming midnight
+				job := core.NewJob(p, oldJob, dueEvery(24*time.Hour), nil)
 				sleepUntil(t, "2000-01-01T15:00:00Z")
 				if cause == "older version" {
-					storeOldRun(t, p, "2000-01-02T00:00:00Z", "2000-01-03T00:00:00Z")
+					storeOldVersionsRun(t, p, oldRun{done: "2000-01-02T00:00:00Z", next: "2000-01-03T00:00:00Z"})
 					expectError(t, job.Run(ctx, panicIfCalled), core.ErrDone)
 				} else {
 					wrong := &core.JobOptions{Now: func() time.Time { return due }}
-					expectNilError(t, core.NewJob(p, "a", dueEvery(24*time.Hour), wrong).Run(ctx, succeed))
+					expectNilError(t, core.NewJob(p, oldJob, dueEvery(24*time.Hour), wrong).Run(ctx, succeed))
 					expectProblem(t, job, "blocked")
 					expectError(t, job.Run(ctx, panicIfCalled), core.ErrFutureSlot)
 				}
@@ -250,9 +258,9 @@ func TestJobNoticesTwoZones(t *testing.T) {
 }
 
 // twoTicks is all that the adapter of a scheduler knows of its schedule: the present tick and the next, which may be zero.
-type twoTicks [2]time.Time
+type twoTicks struct{ present, next time.Time }
 
-func (s twoTicks) Next(t time.Time) time.Time { return dueTimes(s[:]).Next(t) }
+func (s twoTicks) Next(t time.Time) time.Time { return dueTimes{s.present, s.next}.Next(t) }
 
 // dueTimes is a schedule that is due at these times, which are in order, and never again.
 type dueTimes []time.Time
@@ -272,10 +280,11 @@ func TestJobDoesNotCompareTicks(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		for range 3 {
 			slot := time.Now()
-			for _, gap := range []time.Duration{time.Hour, 61 * time.Minute} {
-				_ = core.NewJob(f.host("a"), "report", twoTicks{slot, slot.Add(gap)}, nil).RunSlot(t.Context(), slot, succeed)
-			}
-			f.expectNewEvents("started succeeded skipped")
+			onA := twoTicks{present: slot, next: slot.Add(time.Hour)}
+			onB := twoTicks{present: slot, next: slot.Add(time.Hour + time.Minute)}
+			_ = core.NewJob(f.host("a"), "report", onA, nil).RunSlot(t.Context(), slot, succeed)
+			_ = core.NewJob(f.host("b"), "report", onB, nil).RunSlot(t.Context(), slot, succeed)
+			f.expectNewEvents("started succeeded skipped") // and no schedule_differs
 			time.Sleep(time.Hour)
 		}
 	})
@@ -292,18 +301,24 @@ func (s offsetTicks) HasSlot(slot, next time.Time) bool {
 }
 
 // Some schedulers tick at an interval from their own start, so hosts start the run of midnight at different times.
-// Such a start is neither late nor of another schedule, unless its interval differs.
+// Such a start is neither late (ErrNotDue) nor of another schedule, unless its interval differs from that of the run.
 func TestJobComparesTicksWithAnOffset(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		slot := time.Now()
-		for _, interval := range []time.Duration{time.Hour, time.Hour, 24 * time.Hour} {
-			time.Sleep(10 * time.Minute) // Each host has a later offset.
-			nextTick := time.Now().Add(interval)
-			schedule := offsetTicks{twoTicks: twoTicks{slot, nextTick}, interval: interval}
-			err := core.NewJob(f.host("a"), "report", schedule, nil).RunSlot(t.Context(), slot, succeed)
-			wantOther := interval != time.Hour
-			if errors.Is(err, core.ErrNotDue) || errors.Is(err, core.ErrOtherSchedule) != wantOther {
-				t.Errorf("at %v the error is %v; want no ErrNotDue, and ErrOtherSchedule: %v", time.Now(), err, wantOther)
+		slot := time.Now() // midnight
+		for _, test := range []struct {
+			host             string
+			offset, interval time.Duration // The host ticks at offset after midnight, and then at each interval.
+			wantOther        bool
+		}{
+			{host: "a", offset: 10 * time.Minute, interval: time.Hour}, // makes the run
+			{host: "b", offset: 20 * time.Minute, interval: time.Hour},
+			{host: "c", offset: 30 * time.Minute, interval: 24 * time.Hour, wantOther: true},
+		} {
+			time.Sleep(time.Until(slot.Add(test.offset)))
+			schedule := offsetTicks{twoTicks: twoTicks{present: slot, next: time.Now().Add(test.interval)}, interval: test.interval}
+			err := core.NewJob(f.host(test.host), "report", schedule, nil).RunSlot(t.Context(), slot, succeed)
+			if errors.Is(err, core.ErrNotDue) || errors.Is(err, core.ErrOtherSchedule) != test.wantOther {
+				t.Errorf("at %v the error is %v; want no ErrNotDue, and ErrOtherSchedule: %v", time.Now(), err, test.wantOther)
 			}
 		}
 	})
@@ -317,16 +332,21 @@ func storeValue(t *testing.T, p core.Provider, name, text string) {
 	}))
 }
 
-// recordOfA is the lock that has the record of the job "a".
-const recordOfA = "\x00distlock\x00run:ca978112ca1bbdcafac231b39a23dc4d"
+// oldJob is the job of which storeOldVersionsRun stores a run, and recordOfA the internal lock that has its run record.
+const (
+	oldJob    = "a"
+	recordOfA = "\x00distlock\x00run:ca978112ca1bbdcafac231b39a23dc4d" // ends with a hash of the job's name
+)
 
-// storeOldRun stores a successful run of the job "a" on the host "old", in the format of d5e88f1c.
-// slot is the due time that is done, and next the one after it.
-func storeOldRun(t *testing.T, p core.Provider, slot, next string) {
+// An oldRun has the due time that a run has done, and the one after it, in RFC 3339.
+type oldRun struct{ done, next string }
+
+// storeOldVersionsRun stores a successful run of oldJob on the host "old", in the format of d5e88f1c.
+func storeOldVersionsRun(t *testing.T, p core.Provider, run oldRun) {
 	t.Helper()
-	storeValue(t, p, "a", "1 "+slot)
+	storeValue(t, p, oldJob, "1 "+run.done)
 	storeValue(t, p, recordOfA, fmt.Sprintf(`run 1 {"slot":%q,"attempt":1,"owner":{"host":"old"},"token":1,"start":%q,"end":%[2]q,"called":%[2]q,`+
-		`"next":%q,"overdue":%[3]q,"done":%[1]q,"success":%[2]q,"entry":1}`, slot, time.Now().Format(time.RFC3339), next))
+		`"next":%q,"overdue":%[3]q,"done":%[1]q,"success":%[2]q,"entry":1}`, run.done, time.Now().Format(time.RFC3339), run.next))
 }
 
 // At 15:00 an older version of the library has marked the coming midnight as done, as the nearest due time of a
@@ -336,13 +356,14 @@ func TestJobNeedsNoResetForAChangedSchedule(t *testing.T) {
 		ctx := t.Context()
 		p := f.host("new")
 		sleepUntil(t, "2000-01-01T15:00:00Z")
-		storeOldRun(t, p, "2000-01-02T00:00:00Z", "2000-01-03T00:00:00Z") // the done due time, and the next
-		daily := core.NewJob(p, "a", dueEvery(24*time.Hour), nil)
+		storeOldVersionsRun(t, p, oldRun{done: "2000-01-02T00:00:00Z", next: "2000-01-03T00:00:00Z"})
+		daily := core.NewJob(p, oldJob, dueEvery(24*time.Hour), nil)
 		if err := daily.Run(ctx, panicIfCalled); !errors.Is(err, core.ErrDone) || errors.Is(err, core.ErrOtherSchedule) {
 			t.Errorf("by the same schedule the error is %v, want only ErrDone", err)
 		}
 
-		hourly := core.NewJob(p, "a", dueEvery(time.Hour), nil)
+		// Both a first attempt and its repetition may run. Only the first reports the change of the schedule.
+		hourly := core.NewJob(p, oldJob, dueEvery(time.Hour), nil)
 		_ = hourly.Run(ctx, fail)
 		expectNilError(t, hourly.Run(ctx, succeed))
 		f.expectNewEvents("skipped schedule_differs started failed started succeeded")
@@ -364,17 +385,20 @@ func TestJobRunsAfterAFailureByTheFormerSchedule(t *testing.T) {
 func TestJobHistoryGoesOnAfterAReleasedVersion(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		p := f.host("new")
-		job := core.NewJob(p, "a", dueEvery(24*time.Hour), nil)
+		job := core.NewJob(p, oldJob, dueEvery(24*time.Hour), nil)
 		for range 3 {
 			_ = job.Run(t.Context(), fail)
 		}
+
+		// The older version must be able to read the record of the last run.
+		recordLock := p.NewLock(recordOfA) // the internal lock whose value is that record
 		const oldFormat = `run 1 {"slot":"2000-01-01T`
-		if record, _ := core.ReadValue(t.Context(), p.NewLock(recordOfA)); !strings.HasPrefix(record.Text, oldFormat) {
+		if record, _ := core.ReadValue(t.Context(), recordLock); !strings.HasPrefix(record.Text, oldFormat) {
 			t.Errorf("the record is %q, want the prefix %q, which the older version reads", record.Text, oldFormat)
 		}
 
 		// The host "old" succeeds, and overwrites the third failure.
-		storeOldRun(t, p, "2000-01-01T00:00:00Z", "2000-01-02T00:00:00Z")
+		storeOldVersionsRun(t, p, oldRun{done: "2000-01-01T00:00:00Z", next: "2000-01-02T00:00:00Z"})
 		expectHistoryNewestFirst(t, job, "old succeeded", "new failed", "new failed")
 
 		time.Sleep(24 * time.Hour)
@@ -533,15 +557,15 @@ func TestCronInZoneReadsTheExpression(t *testing.T) {
 	berlin, _ := time.LoadLocation("Europe/Berlin")
 	beforeJump := time.Date(2026, 3, 29, 1, 0, 0, 0, berlin)
 	for expression, wantHour := range map[string]int{
-		"0 */2 * * *":                         leftOut,
-		"* 0-22/2 * * *":                      leftOut,
-		"CRON_TZ=Europe/Berlin 0 0 */2 * * *": leftOut,
-		"@hourly":                             leftOut,
+		"0 */2 * * *":                         leftOut, // a star in the hour
+		"* 0-22/2 * * *":                      leftOut, // a star in the minute
+		"CRON_TZ=Europe/Berlin 0 0 */2 * * *": leftOut, // a star in the hour, after a zone and the second
+		"@hourly":                             leftOut, // short for "0 * * * *"
 		"TZ=UTC @hourly":                      leftOut,
-		"0 0-22/2 * * *":                      atTheJump,
+		"0 0-22/2 * * *":                      atTheJump, // the same times as */2, without a star
 		"* 0 0-22/2 * * *":                    atTheJump, // The star is in the seconds.
-		"@daily":                              atTheJump,
-		"":                                    atTheJump,
+		"@daily":                              atTheJump, // short for "0 0 * * *"
+		"":                                    atTheJump, // no expression, so no star
 	} {
 		// The due times come from the schedule. CronInZone only looks for the star in the expression.
 		if due := core.CronInZone(dueEvery(2*time.Hour), expression, berlin).Next(beforeJump); due.Hour() != wantHour {

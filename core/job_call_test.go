@@ -23,7 +23,7 @@ func TestJobRetriesWhateverWaitIs(t *testing.T) {
 				time.Sleep(delay / 2)
 				_ = f.dailyJobOn("b", core.JobOptions{}).Run(t.Context(), func(context.Context) error {
 					time.Sleep(time.Hour)
-					return context.Canceled
+					return errWork
 				})
 			})
 			job := f.dailyJobOn("a", core.JobOptions{Wait: wait, RetryDelay: delay})
@@ -69,9 +69,11 @@ func TestJobLimitsCallsThatRetry(t *testing.T) {
 			wantAttempts = minutes / delayMinutes
 
 			standbys = 2
-			// The standbys, as many calls that wait to retry, and the calls of the last two attempts,
-			// which sleep through their own delay.
-			maxCalls = standbys + standbys + 2
+			// Three groups of calls may be waiting; see JobOptions.Standbys.
+			beforeFirstAttempt = standbys // have not run the function yet
+			beforeRetry        = standbys // have failed, and wait again because another call's attempt has followed
+			inOwnDelay         = 2        // have made the last attempt, and the one before it
+			maxCalls           = beforeFirstAttempt + beforeRetry + inOwnDelay
 		)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -110,13 +112,13 @@ func TestJobLimitsCallsThatRetry(t *testing.T) {
 	})
 }
 
-// Calls for yesterday are still retrying, and have all the places that Standbys allows. The call
-// that makes today's first attempt retries it all the same.
+// Standbys limits how many calls may wait for a retry. Calls for yesterday are still retrying, and have reached that limit.
+// The call that makes today's first attempt retries it all the same.
 func TestJobRetriesAlthoughAnEarlierSlotDoes(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		job := f.dailyJobOn("a", core.JobOptions{Standbys: 1, RetryDelay: time.Hour})
 
-		// These calls retry for up to a day, and so beyond midnight.
+		// These calls retry at half past each hour, so at midnight they are in the middle of a delay.
 		sleepUntil(t, "2000-01-01T12:30:00Z")
 		var yesterday sync.WaitGroup
 		for range 4 { // more than may wait

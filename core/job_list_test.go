@@ -16,13 +16,13 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
-// listCount is the internal lock whose value counts the entries in the list of jobs, as "jobs 1 " and the number.
-const listCount = "\x00distlock\x00jobs"
+// listCountLock is the internal lock whose value counts the entries in the list of jobs, as "jobs 1 " and the number.
+const listCountLock = "\x00distlock\x00jobs"
 
 // A program with a job for each customer starts them all together. Each job gets exactly one entry in
 // the list of jobs, although all share that list, and waiting for the list delays no job.
 func TestManyNewJobsAreListed(t *testing.T) {
-	const jobs = 500 // more than one provider starts at a time
+	const jobs = 500 // so many that it would show in the time if they took turns at the list
 	expectNewJobsAreListed(t, jobs)
 }
 
@@ -69,7 +69,7 @@ func expectNewJobsAreListed(t *testing.T, n int) {
 			t.Errorf("%d jobs are listed (%v), want %d", len(list), err, n)
 		}
 		// Released versions read the same entries, up to the count.
-		count, _ := core.ReadValue(t.Context(), hosts[0].NewLock(listCount))
+		count, _ := core.ReadValue(t.Context(), hosts[0].NewLock(listCountLock))
 		if want := fmt.Sprint("jobs 1 ", n); count.Text != want {
 			t.Errorf("the count is %q, want %q", count.Text, want)
 		}
@@ -83,7 +83,7 @@ func TestJobRunsWhileTheListIsBusy(t *testing.T) {
 		ctx := t.Context()
 		p := f.host("a")
 		start := time.Now()
-		busy, err := p.NewLock(listCount).Acquire(ctx)
+		busy, err := p.NewLock(listCountLock).Acquire(ctx)
 		expectNilError(t, err)
 		job := f.dailyJobOn("b", core.JobOptions{Attempts: 1})
 		_ = job.Run(ctx, func(ctx context.Context) error {
@@ -100,7 +100,7 @@ func TestJobRunsWhileTheListIsBusy(t *testing.T) {
 			expectError(t, job.Run(ctx, panicIfCalled), core.ErrNoAttemptsLeft)
 		}
 		const oneEntry = "jobs 1 " + "1" // the format's prefix, and the count
-		count, _ := core.ReadValue(ctx, p.NewLock(listCount))
+		count, _ := core.ReadValue(ctx, p.NewLock(listCountLock))
 		if list, err := core.ListJobs(ctx, p); len(list) != 1 || count.Text != oneEntry {
 			t.Errorf("the list is %+v, %v, and the count %q; want one job and %q", list, err, count.Text, oneEntry)
 		}
@@ -158,22 +158,22 @@ func TestListOfJobsIsRepairedAndRefreshed(t *testing.T) {
 		a := core.NewJob(p, "a", core.Daily(time.UTC), nil)
 		b := core.NewJob(p, "b", core.Daily(time.UTC), nil)
 
-		// The count of entries is lost, so job b overwrites the entry of job a.
+		// The list is numbered entries and their count. The count is lost, so job b overwrites the entry of job a.
 		expectNilError(t, a.Run(ctx, succeed))
-		storeValue(t, p, listCount, "")
+		storeValue(t, p, listCountLock, "")
 		expectNilError(t, b.Run(ctx, succeed))
-		expectNilError(t, a.Force(ctx, succeed))
+		expectNilError(t, a.Force(ctx, succeed)) // This run lists job a again.
 		if list, err := core.ListJobs(ctx, p); len(list) != 2 {
 			t.Errorf("the list is %+v, %v; want both jobs", list, err)
 		}
 
-		const refreshDays = 30 // refreshAge
+		const refreshDays = 30 // the product's refreshAge
 		for _, days := range []int{1, refreshDays + 1} {
-			before, _ := core.ReadValue(ctx, p.NewLock(listCount))
+			before, _ := core.ReadValue(ctx, p.NewLock(listCountLock))
 			time.Sleep(time.Duration(days) * 24 * time.Hour)
 			expectNilError(t, a.Run(ctx, succeed))
-			after, _ := core.ReadValue(ctx, p.NewLock(listCount))
-			written := after.Token > before.Token
+			after, _ := core.ReadValue(ctx, p.NewLock(listCountLock))
+			written := after.Token > before.Token // A value has the token of the hold that last wrote it.
 			if want := days > refreshDays; after.Text != before.Text || written != want {
 				t.Errorf("after %d days the count goes from %v to %v; want the same text, written again: %v", days, before, after, want)
 			}

@@ -64,7 +64,7 @@ func TestLoopListsANewJobAndWaits(t *testing.T) {
 		}
 
 		time.Sleep(2 * time.Hour)
-		f.expectNewEvents("started failed started failed") // at 01:00 and 02:00
+		f.expectNewEvents("started failed started failed") // at 01:00 and 02:00; without RetryDelay a failure is not repeated
 	})
 }
 
@@ -136,16 +136,17 @@ func TestLoopWhoseScheduleIsRolledBack(t *testing.T) {
 // A deployment changes a job from every ten minutes to daily. Old and new processes may overlap for up to an hour;
 // a longer overlap is a problem. Once the old process is gone, the job is healthy, and never overdue by the old schedule.
 func TestLoopsOfTwoSchedules(t *testing.T) {
+	const healthy = "" // no problem
 	for _, test := range []struct {
 		overlap     time.Duration
 		wantProblem string
 	}{
-		{overlap: 35 * time.Minute, wantProblem: ""},
+		{overlap: 35 * time.Minute, wantProblem: healthy}, // less than the hour
 		{overlap: 48 * time.Hour, wantProblem: "two schedules"},
 	} {
 		inFleet(t, func(t *testing.T, f *fleet) {
 			stopOld := startLoop(t, core.NewJob(f.host("old"), "report", dueEvery(10*time.Minute), nil), succeed)
-			sleepUntil(t, "2000-01-01T01:01:00Z")
+			sleepUntil(t, "2000-01-01T01:01:00Z") // The old process has made several runs.
 			job := core.NewJob(f.host("new"), "report", dueEvery(24*time.Hour), nil)
 			defer startLoop(t, job, succeed)()
 			time.Sleep(test.overlap)
@@ -165,10 +166,10 @@ func TestLoopsOfTwoSchedules(t *testing.T) {
 func TestLoopDeployedDuringARunThatBothSchedulesHave(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		defer startLoop(t, core.NewJob(f.host("old"), "report", dueEvery(20*time.Minute), nil), workTenMinutes)()
-		sleepUntil(t, "2000-01-01T02:01:00Z")
+		sleepUntil(t, "2000-01-01T02:01:00Z") // The run of 02:00 lasts until 02:10.
 		job := f.hourlyJobOn("new", core.JobOptions{})
 		defer startLoop(t, job, succeed)()
-		sleepUntil(t, "2000-01-01T02:36:00Z")
+		sleepUntil(t, "2000-01-01T02:36:00Z") // between the old process's runs of 02:20 and 02:40
 		expectHealthy(t, job)
 	})
 }
@@ -196,14 +197,14 @@ func TestLoopOutlastsItsBackend(t *testing.T) {
 	for _, failure := range []error{errors.New("unreachable"), fs.ErrPermission, diskFull} {
 		for _, test := range []struct {
 			begins time.Duration // the outage, after midnight
-			want   []string
+			want   []string      // the history; a new job first runs at its next due time, 01:00
 		}{
 			{begins: time.Hour - outage/2, want: []string{"a succeeded"}},                       // The run starts late.
 			{begins: time.Hour + 5*time.Minute, want: []string{"a succeeded", "a interrupted"}}, // The run loses its lock.
 		} {
 			inFleet(t, func(t *testing.T, f *fleet) {
 				begin := time.Now().Add(test.begins)
-				f.lease = outage / 10
+				f.lease = outage / 10 // A lock that is held expires during the outage.
 				f.fault = func(context.Context, memory.Message) error {
 					if since := time.Since(begin); since > 0 && since < outage {
 						return failure
@@ -358,11 +359,11 @@ func TestLoopIsNotLateForASkippedMidnight(t *testing.T) {
 }
 
 // The run of 02:00 fails, and a deployment changes the job from hourly to every two hours. The new loop has no reason to
-// repeat that run. It still stores its schedule, so the job is not overdue when 03:00 passes without a run.
+// repeat that run. It still stores its schedule, so at 03:30 the job is not overdue for the former due time of 03:00.
 func TestLoopWhoseScheduleChangesAfterAFailure(t *testing.T) {
 	for _, test := range []struct {
 		deployedAt string
-		attempts   int
+		attempts   int // JobOptions.Attempts; 0 is no limit
 	}{
 		{deployedAt: "2000-01-01T02:01:00Z", attempts: 1}, // No attempt is left.
 		{deployedAt: "2000-01-01T03:10:00Z"},              // The hour of the failed run is over.
