@@ -47,14 +47,16 @@ func TestHoldReportsALossThatOnlyErrDetects(t *testing.T) {
 	p := open(t, nil)
 	h, err := p.NewLock("a").Acquire(t.Context())
 	expectError(t, err, nil)
+
 	var removed atomic.Bool
 	lazy := &lazyHandle{Handle: h, check: func() { // Err calls check.
 		if removed.Swap(false) {
-			lose(t, p, "a")
+			lose(t, p, "a") // Only now does the hold end, and only once.
 		}
 	}}
-	expectError(t, core.Hold(t.Context(), lazy, func(context.Context) error {
-		removed.Store(true)
+	work := func(context.Context) error {
+		removed.Store(true) // Somebody removes the file during the work, which succeeds.
 		return nil
-	}), core.ErrLost)
+	}
+	expectError(t, core.Hold(t.Context(), lazy, work), core.ErrLost)
 }

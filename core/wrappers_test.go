@@ -40,6 +40,7 @@ func (h wrappedHandle) Unwrap() core.Handle { return h.Handle }
 // methods find those through it, also through two wrappers.
 func TestOptionalMethodsAreFoundThroughUnwrap(t *testing.T) {
 	ctx := t.Context()
+	// Each wrappedProvider also wraps its locks and their handles. Only a hold with a lease can be exported.
 	p := wrappedProvider{wrappedProvider{open(t, &memory.Options{Lease: time.Hour})}}
 	check := func(what string, err error) {
 		t.Helper()
@@ -70,9 +71,12 @@ func TestOptionalMethodsAreFoundThroughUnwrap(t *testing.T) {
 	}))
 
 	// Permits needs the semaphore's internal lock, and AcquireAll the identity of each lock.
-	check("Permits", core.Do(ctx, core.Permits(wrappedSemaphore{p.NewSemaphore("s", 3)}, 2), count))
-	if _, err := core.AcquireAll(ctx, p.NewLock("a"), p.Provider.NewLock("a")); !errors.Is(err, core.ErrInvalid) {
-		t.Errorf("one lock in two wrappers: got %v, want ErrInvalid", err)
+	const limit, permits = 3, 2
+	check("Permits", core.Do(ctx, core.Permits(wrappedSemaphore{p.NewSemaphore("s", limit)}, permits), count))
+	wrappedTwice := p.NewLock("a")
+	wrappedOnce := p.Provider.NewLock("a")
+	if _, err := core.AcquireAll(ctx, wrappedTwice, wrappedOnce); !errors.Is(err, core.ErrInvalid) {
+		t.Errorf("AcquireAll of the same lock twice: got %v, want ErrInvalid", err)
 	}
 
 	// A hold can be transferred.

@@ -11,9 +11,9 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
-// With the option Failover, an acquire first waits until the server is confirmed as the primary. Without an
-// observer, a long outage in that step is logged, and so is its end when the acquire moves on to its next step,
-// the queue within the process. The test calls the two steps' reports directly.
+// With the option Failover, an acquire first waits until the server is confirmed as the primary, and then queues within
+// its process. Without an observer, a long outage in the first step is logged. Its end is logged when the acquire
+// enters the queue, even if the acquire never gets the lock.
 func TestAnOutageBeforeTheQueueIsLoggedUntilItEnds(t *testing.T) {
 	const quietTime = time.Minute // shorter outages are not logged
 	var logged strings.Builder
@@ -23,11 +23,12 @@ func TestAnOutageBeforeTheQueueIsLoggedUntilItEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := new(fakeBackend)
 		e := f.engine(t, func(c *Config) { c.Observer = nil })
-		reasons := &f.lock(e, "a").(*lockMode).newAttempt(t.Context()).reasons
 
+		// An acquire tells its waitReasons of each step, and those write the log. The test makes the same calls.
+		reasons := &f.lock(e, "a").(*lockMode).newAttempt(t.Context()).reasons
 		reasons.forEpoch(t.Context(), core.ErrUnavailable) // The server cannot be confirmed.
-		time.Sleep(quietTime * 3 / 2)
-		reasons.enterQueue()                               // The server is back.
+		time.Sleep(quietTime * 3 / 2)                      // The log says "still trying".
+		reasons.enterQueue()                               // The server is back, and the log says "works again".
 		reasons.request.Finish(resultOf(context.Canceled)) // The caller gives up, which alone would log no recovery.
 	})
 
@@ -38,15 +39,17 @@ func TestAnOutageBeforeTheQueueIsLoggedUntilItEnds(t *testing.T) {
 	}
 }
 
-// A call has queued behind another one of its process, which found the lock held. Then its context ends, and its
-// own request fails like an outage. TryAcquire reports that outage, whereas Acquire reports the holder that it
-// has waited for.
+// A call has queued behind another one of its process, which found the lock held. Then its context ends, and its own
+// request fails like an outage. Acquire blames the holder that it has waited for, because an aborted request often
+// looks like an outage. TryAcquire always reports the result of its own request.
 func TestATryPrefersItsOwnOutageToAKnownHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := new(fakeBackend)
 		l := f.lock(f.engine(t, nil), "a").(*lockMode)
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
+
+		// errorOfCall puts a call into that state by hand, and returns the error that its caller would get.
 		errorOfCall := func(try bool) error {
 			a := l.newAttempt(ended)
 			a.reasons.queued = &queueWait{reason: core.ErrNotAcquired} // what the call ahead has found

@@ -61,6 +61,10 @@ func TestAnInvalidNameIsReportedBeforeAnInvalidLimit(t *testing.T) {
 // New refuses each invalid setting with ErrInvalid. Every case spoils one setting of a valid configuration.
 func TestBadConfig(t *testing.T) {
 	good := Config{Backend: "fake", Lease: leaseDuration, Renewer: &fakeBackend{}}
+	e, err := New(good)
+	wantSame(t, "the error with the valid configuration", err, nil)
+	e.Close()
+
 	for what, change := range map[string]func(*Config){
 		"no backend name":         func(c *Config) { c.Backend = "" },
 		"negative lease":          func(c *Config) { c.Lease = -1 },

@@ -15,9 +15,13 @@ import (
 // the others get their turn too late for a reply. All must still report what the first has found: either a holder
 // (ErrNotAcquired) or an outage (ErrUnavailable).
 func TestBurstOfTimeouts(t *testing.T) {
-	const roundTrip = 5 * time.Millisecond
+	const (
+		waiters   = 20
+		timeout   = time.Second // of each waiter
+		roundTrip = 5 * time.Millisecond
+	)
 	for name, test := range map[string]struct {
-		server func(ctx context.Context) error // runs before each request; nil lets the request find the holder
+		server func(ctx context.Context) error // runs before each request; if it returns nil, the request finds the holder
 		want   error
 	}{
 		"working server": {
@@ -53,33 +57,37 @@ func TestBurstOfTimeouts(t *testing.T) {
 					return core.AcquireAll(ctx, f.lock(e, "free"), f.lock(e, "held"))
 				}
 
+				wantBurstToFail := func(what string, wait func(context.Context) (core.Handle, error), gap time.Duration) {
+					for i, err := range burstErrors(t, wait, waiters, gap, timeout) {
+						blamesBoth := errors.Is(err, core.ErrNotAcquired) && errors.Is(err, core.ErrUnavailable)
+						if !errors.Is(err, test.want) || blamesBoth {
+							t.Errorf("%s, %v apart, waiter %d: %v; want only %v", what, gap, i, err, test.want)
+						}
+					}
+				}
+
 				// The deadlines are equal, much closer than a round trip, or a little further apart.
 				for _, gap := range []time.Duration{0, roundTrip / 10, roundTrip * 3 / 2} {
-					wantBurstToFail(t, "Acquire", f.lock(e, "held").Acquire, gap, test.want)
-					wantBurstToFail(t, "AcquireAll", acquireBoth, gap, test.want)
+					wantBurstToFail("Acquire", f.lock(e, "held").Acquire, gap)
+					wantBurstToFail("AcquireAll", acquireBoth, gap)
 				}
 			})
 		})
 	}
 }
 
-// wantBurstToFail starts many calls of wait with the same timeout, gap apart. Each must fail with want, and blame
-// either a holder or the backend, but not both.
-func wantBurstToFail(t *testing.T, what string, wait func(context.Context) (core.Handle, error), gap time.Duration, want error) {
-	t.Helper()
-	const waiters = 20
+// burstErrors starts that many concurrent calls of wait, gap apart and each with the timeout, and returns their errors.
+func burstErrors(t *testing.T, wait func(context.Context) (core.Handle, error), waiters int, gap, timeout time.Duration) []error {
+	errs := make([]error, waiters)
 	var all sync.WaitGroup
 	for i := range waiters {
 		all.Go(func() {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
 			defer cancel()
-			_, err := wait(ctx)
-			blamesBoth := errors.Is(err, core.ErrNotAcquired) && errors.Is(err, core.ErrUnavailable)
-			if !errors.Is(err, want) || blamesBoth {
-				t.Errorf("%s, %v apart, waiter %d: %v; want only %v", what, gap, i, err, want)
-			}
+			_, errs[i] = wait(ctx)
 		})
 		time.Sleep(gap)
 	}
 	all.Wait()
+	return errs
 }

@@ -49,25 +49,29 @@ func TestAHolderInTheLocalQueueCountsAsAContact(t *testing.T) {
 	}
 }
 
-// A wait outlasts a refused login only if it has had contact with the backend. A waiter that queues behind another
-// of its process inherits that waiter's contact, and so outlasts a refusal of its own first request.
+// A wait outlasts a refused login only if it has had contact with the backend, which proves its settings right. A waiter
+// that queues behind another of its process inherits that waiter's contact, and so outlasts a refusal of its own
+// first request.
 func TestAWaiterInheritsTheContactOfTheOneAhead(t *testing.T) {
+	const roundTrip = time.Millisecond // of the server of newHeldLock
 	denied := errorOf(core.Denied)
 	for _, replyToFirst := range []error{core.ErrNotAcquired, denied} {
 		synctest.Test(t, func(t *testing.T) {
-			l, server := newHeldLock(t)                   // Each request takes 1 ms. replyFor sets the reply, and lets that time pass.
-			hadContact := AsReturningStandby(t.Context()) // So the first waiter outlasts either reply.
+			l, server := newHeldLock(t)
+			hadContact := AsReturningStandby(t.Context()) // It marks a caller that has reached the backend earlier.
 			firstCtx, cancelFirst := context.WithCancel(hadContact)
 			startAcquire(firstCtx, l)
 			second := startAcquire(t.Context(), l) // It queues while the first request is in flight.
 
 			// The first waiter gets its reply, and gives up.
-			server.replyFor(10*time.Millisecond, replyToFirst)
+			server.replyFromNowOn(replyToFirst)
+			time.Sleep(10 * roundTrip)
 			cancelFirst()
 
 			// The server refuses the logins of the second waiter for a while, and then grants the lock.
-			server.replyFor(time.Second, denied)
-			server.replyFor(0, nil)
+			server.replyFromNowOn(denied)
+			time.Sleep(time.Second)
+			server.grantFromNowOn()
 			wantSame(t, "the error of the second waiter", <-second, nil)
 		})
 	}
@@ -88,14 +92,14 @@ func TestTheFirstReplyCountsAsAContact(t *testing.T) {
 // error to its caller sends no such event.
 func TestOnlyAMistakeThatIsWaitedOutIsObserved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, server := newHeldLock(t)              // The fake server also records the observer's events.
-		server.replyFor(0, errorOf(core.Denied)) // From now on it refuses every login.
-		ctx := AsReturningStandby(t.Context())   // With this context, a wait with time left would retry.
+		l, server := newHeldLock(t) // The fake server also records the observer's events.
+		server.replyFromNowOn(errorOf(core.Denied))
+		ctx := AsReturningStandby(t.Context()) // The caller has reached the backend before, so a wait would retry.
 
 		_, err := l.TryAcquire(ctx)
 		wantSame(t, "TryAcquire returns the mistake", core.IsMistake(err), true)
 
-		const overBeforeTheReply = time.Microsecond
+		const overBeforeTheReply = time.Microsecond // The server replies after a millisecond.
 		_, err = core.Within(l, overBeforeTheReply).Acquire(ctx)
 		wantSame(t, "an Acquire without time left returns the mistake", core.IsMistake(err), true)
 

@@ -15,23 +15,26 @@ import (
 // After a failover, both Acquire and TryAcquire wait until grants resume. Only Acquire reports that pause to the
 // callback with which a caller, such as core.AcquireAll, asks why it waits.
 func TestOnlyAWaitReportsThePause(t *testing.T) {
-	for name, c := range map[string]struct{ try, wantReport bool }{
-		"Acquire":    {try: mayWait, wantReport: true},
-		"TryAcquire": {try: tryOnly, wantReport: false},
+	for name, c := range map[string]struct {
+		call       func(core.Lock, context.Context) (core.Handle, error)
+		wantReport bool
+	}{
+		"Acquire":    {call: core.Lock.Acquire, wantReport: true},
+		"TryAcquire": {call: core.Lock.TryAcquire, wantReport: false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			p := newlyPromotedPrimary()
-			ctx, cancel := context.WithTimeout(t.Context(), 2*testPause)
+			ctx, cancel := context.WithTimeout(t.Context(), 2*testPause) // It outlasts the pause.
 			defer cancel()
 			var reasons []error
 			callback := func(reason error) { reasons = append(reasons, reason) }
 			ctx = context.WithValue(ctx, core.EventWaiting, callback) // The engine looks for it under this key.
 
-			_, err := p.lock(p.open(t), "x").(*lockMode).acquire(ctx, c.try)
+			_, err := c.call(p.lock(p.open(t), "x"), ctx)
 			wantSame(t, "the error of "+name, err, nil)
 			wantSame(t, name+" has reported a reason", len(reasons) > 0, c.wantReport)
 			for _, reason := range reasons {
-				wantPaused(t, reason)
+				wantErrorOfThePause(t, reason)
 			}
 		})
 	}
@@ -166,13 +169,13 @@ func TestWaitersInTheLocalQueueMoveToTheNewEpoch(t *testing.T) {
 		// The two waiters queue behind it before the failover. The first releases the lock at once.
 		go func() { _ = core.Do(t.Context(), l, func(context.Context) error { return nil }) }()
 		synctest.Wait()
-		time.AfterFunc(time.Second, func() { p.moveTo("b", e) })
+		time.AfterFunc(time.Second, func() { p.failOverAndReconnect("b", e) })
 		second := acquire(t, l)
 		wantSame(t, "the time of the second waiter's grant", time.Since(start), blockedFor)
 		const firstWaitersToken = fakeTokenStep // the fake server's first grant; a hand-off adds 1
 		wantSame(t, "the second waiter's token", second.Token(), firstWaitersToken+1)
 
-		p.moveTo("c", e)
+		p.failOverAndReconnect("c", e)
 		wantError(t, "the hold after another failover", second.Err(), errOtherServer)
 	})
 }
@@ -181,23 +184,28 @@ func TestWaitersInTheLocalQueueMoveToTheNewEpoch(t *testing.T) {
 // paused. That waiter sends no request until the pause is over. Meanwhile the backend is told to give up any place
 // that it keeps for the waiter in the server's queue.
 func TestAWaiterWhoseTurnComesInThePauseSendsNothing(t *testing.T) {
+	const failoverAt = time.Second
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
 		e := p.open(t)
 		holdUntilCleanup(t, p.lock(e, "x"))
-		time.AfterFunc(time.Second, func() { p.moveTo("b", e) })
+		start := time.Now()
+		time.AfterFunc(failoverAt, func() { p.failOverAndReconnect("b", e) })
 
-		// The waiter's backend grants every request, with the tokens 1, 2, 3 and so on, and counts the calls of GaveUp.
+		// The waiter's backend grants every request at once, and numbers the requests by their tokens.
 		backend := &placeKeeper{Claimer: new(nopClaimer)}
 		waiter := acquire(t, core.Within(e.NewLock("x", backend), time.Hour))
 		wantSame(t, "the token, and so the number of requests", waiter.Token(), 1)
-		wantSame(t, "calls of GaveUp", backend.calls.Load(), 1)
+		if took := time.Since(start); took < failoverAt+testPause {
+			t.Errorf("the request was sent after %v, want at least %v", took, failoverAt+testPause)
+		}
+		wantSame(t, "calls of GaveUp, which gives up the place", backend.calls.Load(), 1)
 	})
 }
 
-// With the option Failover, a reply does not count if a connection has reached another server during the request.
-// If that happens to every request, TryAcquire gives up after maxTries of them, and says that the primary is not
-// confirmed.
+// With the option Failover, a call starts over (in a new "epoch") if a connection has reached another server during its
+// request. If that happens to every request, TryAcquire gives up after maxTries of them, and says that the primary is
+// not confirmed.
 func TestATryFailsIfEachOfItsEpochsEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary() // the server "a"
@@ -205,7 +213,7 @@ func TestATryFailsIfEachOfItsEpochsEnds(t *testing.T) {
 		requests := 0
 		p.onClaim = func(context.Context) error {
 			requests++
-			e.cfg.Failover.Connected("b")
+			e.cfg.Failover.Connected("b") // a stray connection; the primary remains "a"
 			return core.ErrNotAcquired
 		}
 
@@ -215,15 +223,17 @@ func TestATryFailsIfEachOfItsEpochsEnds(t *testing.T) {
 	})
 }
 
-// With the option Failover, an Acquire starts over if a connection reaches another server during its request. It is
-// still one call: it remembers that it has reached the backend, and so outlasts a refused login, and the observer
-// gets each event once.
+// With the option Failover, an Acquire starts over (in a new "epoch") if a connection reaches another server during its
+// request. It is still one call: it remembers that its login has worked, and so outlasts a refused login, and the
+// observer gets each event once.
 func TestAnAcquireContinuesInTheNextEpoch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary() // the server "a"
 		e := p.open(t)
 		var events []core.EventType
-		recordEventTypes(&events)(&e.cfg) // replaces the engine's observer
+		e.cfg.Observer = core.ObserverFunc(func(_ context.Context, ev core.Event) { events = append(events, ev.Type) })
+
+		// The server's reply to each request, and what follows from it.
 		replies := []struct {
 			err         error
 			otherServer bool // a connection reaches another server during the request
@@ -239,7 +249,7 @@ func TestAnAcquireContinuesInTheNextEpoch(t *testing.T) {
 			next := replies[0]
 			replies = replies[1:]
 			if next.otherServer {
-				e.cfg.Failover.Connected("b")
+				e.cfg.Failover.Connected("b") // a stray connection; the primary remains "a"
 			}
 			return next.err
 		}
@@ -250,15 +260,17 @@ func TestAnAcquireContinuesInTheNextEpoch(t *testing.T) {
 	})
 }
 
-// An exported hold can pass between processes with and without the option Failover. After a failover, a process with
-// the option refuses to import it, because the new primary may have missed that the hold had ended.
+// An exported hold can pass between processes with and without the option Failover. A process with the option imports
+// it only while the primary is the same (in the same "epoch"), because a new primary may have missed that the hold
+// had ended.
 func TestAnExportedHoldEndsWithItsEpoch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
 		e := p.open(t)
-		withFailover := p.portable(e)
-		withoutFailover := p.portable(p.engine(t, nil))
+		withFailover := p.exportableLock(e)
+		withoutFailover := p.exportableLock(p.engine(t, nil))
 
+		// The hold passes from each importer to the next.
 		text := export(t, acquire(t, withFailover))
 		for _, importer := range []core.Lock{withFailover, withoutFailover, withFailover} {
 			h, err := core.Import(t.Context(), importer, text)
@@ -266,7 +278,7 @@ func TestAnExportedHoldEndsWithItsEpoch(t *testing.T) {
 			text = export(t, h)
 		}
 
-		p.moveTo("b", e)
+		p.failOverAndReconnect("b", e)
 		_, err := core.Import(t.Context(), withFailover, text)
 		wantError(t, "an import after the failover", err, errImportEpoch)
 	})

@@ -24,8 +24,8 @@ func (p portableClaimer) Import(ctx context.Context, _ string) (Claim, error) {
 	return p.Claim(ctx)
 }
 
-// portable returns the lock "a", whose holds can be exported and imported.
-func (f *fakeBackend) portable(e *Engine) core.Lock {
+// exportableLock returns the lock "a", whose holds can be exported and imported.
+func (f *fakeBackend) exportableLock(e *Engine) core.Lock {
 	return e.NewLock("a", portableClaimer{fakeClaimer{f, "a"}})
 }
 
@@ -57,7 +57,7 @@ func TestExportAndImportAreReleaseAndAcquire(t *testing.T) {
 		}
 		f := &fakeBackend{onClaim: record, onRenew: func(ctx context.Context, _ int) error { return record(ctx) }}
 		var events []core.EventType
-		l := f.portable(f.engine(t, recordEventTypes(&events)))
+		l := f.exportableLock(f.engine(t, recordEventTypes(&events)))
 		h := acquire(t, l)
 
 		// After the export, a release of the old handle leaves the lock to the importer.
@@ -87,7 +87,7 @@ type renewerFunc func(context.Context) []error
 
 func (f renewerFunc) Renew(ctx context.Context, _ []Claim) []error { return f(ctx) }
 
-// Export renews the lease first, so that the importer has time. If that renewal fails, Export returns the error.
+// Export renews the lease first, so that the importer has time. Without a successful renewal Export fails, and says why.
 // The hold continues, unless the backend has lost it.
 func TestExportWithoutARenewal(t *testing.T) {
 	for name, c := range map[string]struct {
@@ -116,7 +116,7 @@ func TestExportWithoutARenewal(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f := &fakeBackend{}
 			e := f.engine(t, func(cfg *Config) { cfg.Renewer = c.renew })
-			h := acquire(t, f.portable(e))
+			h := acquire(t, f.exportableLock(e))
 			_, err := core.Export(t.Context(), h)
 			wantError(t, name+": Export", err, c.wantExport)
 			wantError(t, name+": Err of the hold", h.Err(), c.wantHold)
@@ -130,7 +130,7 @@ func TestHoldsThatCannotBeExported(t *testing.T) {
 	for name, newLock := range map[string]func(*fakeBackend) core.Lock{
 		"a backend without Import": func(f *fakeBackend) core.Lock { return f.lock(f.engine(t, nil), "a") },
 		"an engine without leases": func(f *fakeBackend) core.Lock {
-			return f.portable(f.engine(t, func(c *Config) {
+			return f.exportableLock(f.engine(t, func(c *Config) {
 				c.Lease = 0
 				c.Renewer = nil
 			}))
@@ -151,7 +151,7 @@ func TestHoldsThatCannotBeExported(t *testing.T) {
 // the lock's name, a dot, and the backend's own part in base64.
 func TestImportOfADamagedText(t *testing.T) {
 	f := &fakeBackend{}
-	l := f.portable(f.engine(t, nil))
+	l := f.exportableLock(f.engine(t, nil))
 	text := export(t, acquire(t, l))
 	dot := strings.LastIndex(text, ".")
 	for damage, bad := range map[string]string{
@@ -166,6 +166,9 @@ func TestImportOfADamagedText(t *testing.T) {
 			t.Errorf("%s: Import of %q: %v, want ErrInvalid", damage, bad, err)
 		}
 	}
+
+	_, err := core.Import(t.Context(), l, text)
+	wantSame(t, "the error with the intact text", err, nil)
 }
 
 // An exported hold no longer blocks other callers in its own process. If nobody imports the hold, its lease
@@ -173,7 +176,7 @@ func TestImportOfADamagedText(t *testing.T) {
 func TestExportLeavesTheLocalQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{}
-		l := f.portable(f.engine(t, nil))
+		l := f.exportableLock(f.engine(t, nil))
 		export(t, acquire(t, l))
 		time.Sleep(leaseDuration)
 		if _, err := l.TryAcquire(t.Context()); err != nil {

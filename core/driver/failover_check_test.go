@@ -18,17 +18,24 @@ func TestWhatAReportSaysAboutFailover(t *testing.T) {
 	const hasFollower, noFollower = true, false // whether the provider looks for a new primary; see Follower
 	on := &Failover{pause: 20 * time.Second}
 	var off *Failover
-	var onlyOthersHaveIt core.Report
-	WarnOfMarker(&onlyOthersHaveIt, "DEL marker")
+	var report core.Report
+	WarnOfMarker(&report, "DEL marker") // the backend's command that removes what the option has stored
 
 	for _, c := range []struct{ text, want string }{
+		// With the option Failover, the text names the pause.
 		{text: on.Describe(hasFollower), want: "pauses grants for 20s"},
-		// The time that the address may take to move: the pause less 1 % for clock drift, less the 10 s of trustFor.
+		// It also says how soon the address must move: the pause less 1 % for clock drift, less the 10 s of trustFor.
 		{text: on.Describe(hasFollower), want: "for all within 9.8s"},
+
+		// Without the option, it says for how long there may be two holders.
 		{text: off.Describe(hasFollower), want: "until the next check"},
-		{text: off.Describe(noFollower), want: "for as long as the former"},
-		{text: DescribeUnlimitedOverlap("it is so"), want: "connections, because it is so"},
-		{text: fmt.Sprint(onlyOthersHaveIt.Warnings), want: "run: DEL marker"},
+		{text: off.Describe(noFollower), want: "for as long as the former primary serves"},
+
+		// If the provider cannot find a new primary, the text ends with the reason.
+		{text: DescribeUnlimitedOverlap("a proxy hides it"), want: "connections, because a proxy hides it"},
+
+		// If only other processes have the option, a warning says how to clean up after them.
+		{text: fmt.Sprint(report.Warnings), want: "run: DEL marker"},
 	} {
 		if !strings.Contains(c.text, c.want) {
 			t.Errorf("the text is %q, want %q in it", c.text, c.want)
@@ -44,15 +51,19 @@ func TestRequestsAreSettledOnOneServerAfterItsPause(t *testing.T) {
 		f := e.cfg.Failover
 		start := time.Now()
 		var off *Failover
+
+		// As long as no failover can be known, everything counts as settled.
 		wantSame(t, "settled without the option", off.Settled(start), true)
 		wantSame(t, "settled before the first check of the server", f.Settled(start), true)
 
-		// The first check begins the pause.
+		// The first check, at the time start, begins the pause.
 		wantSame(t, "the error of the first check", checkNow(t, e), nil)
 		time.Sleep(testPause - time.Nanosecond)
 		wantSame(t, "settled in the pause", f.Settled(start), false)
 		time.Sleep(time.Nanosecond)
 		wantSame(t, "settled after the pause", f.Settled(start), true)
+
+		// An earlier request may have reached any server.
 		wantSame(t, "settled since before the first check", f.Settled(start.Add(-time.Nanosecond)), false)
 
 		// The provider has been idle during the pause, but finds the same server again.
@@ -87,10 +98,13 @@ func TestAConnectionToAnotherServerHurriesTheCheck(t *testing.T) {
 	})
 }
 
-// A backend with the option Failover calls Verify when it opens, which checks the primary. An acquire soon afterwards
-// makes no second check, but a later one does.
+// With the option Failover, a provider that holds a lock checks the primary every checkInterval. Verify, which a
+// provider calls when it opens, makes the same check. So an acquire soon afterwards causes no second one.
 func TestARecentVerifyReplacesARegularCheck(t *testing.T) {
-	const tooOld = checkInterval * 8 / 10 // see checkRegularly
+	const (
+		jitter = checkInterval / 10       // by which a regular check may come early
+		tooOld = checkInterval - 2*jitter // From this age on, checkRegularly repeats a check.
+	)
 	for _, c := range []struct {
 		sinceVerify time.Duration
 		wantChecks  int // including that of Verify
@@ -244,8 +258,8 @@ func TestCloseEndsTheChecksAndTheirTimers(t *testing.T) {
 	})
 }
 
-// With the option Failover, a hold lasts for trustedCheck after the latest check that has confirmed the primary,
-// and not only after the check at its acquire.
+// With the option Failover, a hold lasts for trustFor, less a margin for clock drift, after a check that has confirmed
+// the primary. That time counts from the latest such check, and not from the first, which the acquire has made.
 func TestEachCheckExtendsTheTrust(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
@@ -256,7 +270,7 @@ func TestEachCheckExtendsTheTrust(t *testing.T) {
 		lastSuccess := time.Now()
 
 		p.failChecks(errDown)
-		wantSame(t, "the time until the loss", lostAfter(t, h, lastSuccess), trustedCheck)
+		wantSame(t, "the time until the loss", lostAfter(t, h, lastSuccess), trustForLessDrift)
 	})
 }
 

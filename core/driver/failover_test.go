@@ -51,7 +51,7 @@ func TestAllProcessesShareOnePause(t *testing.T) {
 		// The first process begins the pause, gives up early in it, and exits.
 		first := p.open(t)
 		_, err := core.Within(p.lock(first, "x"), testPause/4).Acquire(t.Context())
-		wantPaused(t, err)
+		wantErrorOfThePause(t, err)
 		first.Close()
 
 		// The second waits for the rest. Even TryAcquire does that.
@@ -129,9 +129,9 @@ func TestShortHoldsNeverWaitForACheck(t *testing.T) {
 	})
 }
 
-// With the option Failover, a hold lasts only for trustedCheck after the last check that has confirmed the primary.
-// That time counts from when the check was sent, so a slow reply does not lengthen it. The error of the lost hold
-// says why the later checks have failed.
+// With the option Failover, a hold lasts only for trustFor, less a margin for clock drift, after the last check that has
+// confirmed the primary. That time counts from when the check was sent, so a slow reply does not lengthen it. The
+// error of the lost hold says why the later checks have failed.
 func TestTrustCountsFromBeforeTheCheck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
@@ -140,7 +140,7 @@ func TestTrustCountsFromBeforeTheCheck(t *testing.T) {
 		h := acquire(t, p.lock(p.open(t), "x")) // It makes the only successful check.
 		p.failChecks(errDown)
 
-		wantSame(t, "the time until the loss", lostAfter(t, h, checkSent), trustedCheck)
+		wantSame(t, "the time until the loss", lostAfter(t, h, checkSent), trustForLessDrift)
 		if err := h.Err(); !errors.Is(err, errDown) || !strings.Contains(err.Error(), errDown.Error()) {
 			t.Errorf("Err is %v, want it to match and to quote %q", err, errDown)
 		}
@@ -194,19 +194,22 @@ func (p slowLeaver) LeaveOthers(server string) {
 func TestALostHoldIsReleasedOnTheNewPrimary(t *testing.T) {
 	const switchTakes = time.Second // to close the connections to other servers
 	synctest.Test(t, func(t *testing.T) {
-		p := settledPrimary()
+		p := settledPrimary() // the server "a"
 		releasedOn := make(chan string, 1)
 		p.onRelease = func(context.Context) error {
-			p.with(func() { releasedOn <- p.left[len(p.left)-1] }) // the server of the last completed switch
+			releasedOn <- p.connectedServer()
 			return nil
 		}
 		e := p.open(t)
 		e.cfg.Failover.primary = slowLeaver{fakePrimary: p, takes: switchTakes}
+		firstCheck := time.Now() // The acquire makes it.
 		h := acquire(t, p.lock(e, "x"))
 
-		// The acquire, too, has waited for a switch after its check. So that much of the interval has already passed.
+		// The second check ends the hold, without waiting for the switch.
 		p.failOverTo("b")
-		wantLostWithin(t, h, checkInterval-switchTakes)
+		if took := lostAfter(t, h, firstCheck); took > checkInterval {
+			t.Fatalf("the hold was lost %v after the first check, want at most %v", took, checkInterval)
+		}
 
 		e.Close() // It waits for the release.
 		wantSame(t, "the server that got the release", <-releasedOn, "b")
@@ -220,12 +223,13 @@ func TestOneRefusalStopsAcquiresForAWhile(t *testing.T) {
 		p := settledPrimary()
 		e := p.open(t)
 		existing := acquire(t, p.lock(e, "x"))
-		p.failChecks(errclass.RefuseFailover("a pooler", ""))
+		poolerFound := errclass.RefuseFailover("a pooler", "connect directly") // It matches ErrUnsupported.
+		p.failChecks(poolerFound)
 		time.Sleep(checkInterval + time.Second) // The next regular check finds the pooler.
-		p.failChecks(nil)
+		p.failChecks(nil)                       // Later checks do not.
 
 		_, err := p.lock(e, "y").Acquire(t.Context())
-		wantError(t, "an acquire soon after the refusal", err, errors.ErrUnsupported)
+		wantError(t, "an acquire soon after the pooler was found", err, errors.ErrUnsupported)
 
 		time.Sleep(refusalMemory)
 		_, err = p.lock(e, "y").Acquire(t.Context())
@@ -234,29 +238,29 @@ func TestOneRefusalStopsAcquiresForAWhile(t *testing.T) {
 	})
 }
 
-// With the option Failover, a hold lasts only for trustFor after the last check of the primary. A machine that was
-// suspended for that long sees it by its wall clock, although its timers have stood still. Err reports the loss at
-// once, and Done is closed by the next check.
+// With the option Failover, a hold lasts only for trustFor after the last check of the primary (then its "epoch" ends).
+// A machine that was suspended for that long sees it by its wall clock, although its timers have stood still. Err
+// reports the loss at once, and Done is closed by the next check.
 func TestASuspendedMachineKnowsThatItsEpochHasEnded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
-		p.duration = time.Hour // The lease is too long to be the reason for a loss.
+		p.duration = time.Hour // of the lease, which is thus too long to be the reason for a loss
 		var suspendedFor atomic.Int64
 		wallClock := func() time.Time { return time.Now().Add(time.Duration(suspendedFor.Load())) }
 		e := p.openAt(t, lease.Clock{Now: time.Now, Wall: wallClock})
-		callsErr := acquire(t, p.lock(e, "x"))
-		awaitsDone := acquire(t, p.lock(e, "y"))
+		watchedByErr := acquire(t, p.lock(e, "x"))
+		watchedByDone := acquire(t, p.lock(e, "y"))
 		synctest.Wait()
 
 		suspendedFor.Store(int64(trustFor))
-		wantError(t, "Err right after the suspension", callsErr.Err(), core.ErrLost)
-		wantLostWithin(t, awaitsDone, checkInterval)
+		wantError(t, "Err right after the suspension", watchedByErr.Err(), core.ErrLost)
+		wantLostWithin(t, watchedByDone, checkInterval)
 	})
 }
 
-// With the option Failover, all holds end when the provider meets another server, or finds that the marker which it
-// keeps on the server is gone. Grants then pause for testPause, and the provider keeps only its connections to the
-// present primary.
+// With the option Failover, a provider stores a marker on the primary, and its holds last only while it finds the same
+// server with the same marker (an "epoch"). After a change of either, all holds are lost, grants pause for testPause,
+// and the provider keeps only its connections to the present primary.
 func TestWhatEndsAnEpoch(t *testing.T) {
 	for name, c := range map[string]struct {
 		change      func(*fakePrimary, *Engine)
@@ -277,7 +281,7 @@ func TestWhatEndsAnEpoch(t *testing.T) {
 			wantServers: []string{"a"},
 		},
 		"a new connection reaches another server": {
-			change:      func(p *fakePrimary, e *Engine) { p.moveTo("b", e) },
+			change:      func(p *fakePrimary, e *Engine) { p.failOverAndReconnect("b", e) },
 			wantCause:   errOtherServer,
 			wantWithin:  0,
 			wantServers: []string{"a", "b"},
@@ -300,15 +304,15 @@ func TestWhatEndsAnEpoch(t *testing.T) {
 				acquire(t, p.lock(e, "x"))
 				paused := time.Since(lost).Round(time.Millisecond) // The marker's time has only microseconds.
 				wantSame(t, "the wait of the next acquire", paused, testPause)
-				wantSame(t, "the servers", fmt.Sprint(slices.Compact(p.left)), fmt.Sprint(c.wantServers))
+				wantSame(t, "the servers", fmt.Sprint(slices.Compact(p.confinedTo)), fmt.Sprint(c.wantServers))
 			})
 		})
 	}
 }
 
 // With the option Failover, a failover happens while the request of a TryAcquire is in flight. Whether the old server
-// grants the lock or finds it held, its reply does not count: the call waits for the pause of grants that follows
-// a failover, and asks again.
+// grants the lock or finds it held, its reply belongs to the time (the "epoch") of that server, and does not count.
+// The call waits for the pause of grants that follows a failover, and asks again.
 func TestAReplyFromAnotherEpochDoesNotCount(t *testing.T) {
 	var granted error // nil: the fake server goes on to grant the lock
 	for _, oldServersReply := range []error{granted, core.ErrNotAcquired} {
@@ -318,7 +322,7 @@ func TestAReplyFromAnotherEpochDoesNotCount(t *testing.T) {
 			var firstRequest sync.Once
 			p.onClaim = func(context.Context) (err error) {
 				firstRequest.Do(func() {
-					p.moveTo("b", e)
+					p.failOverAndReconnect("b", e)
 					err = oldServersReply
 				})
 				return err
@@ -339,15 +343,16 @@ func TestAReplyFromAnotherEpochDoesNotCount(t *testing.T) {
 // finds the lock held again reports the holder.
 func TestAWaitThatEndsInThePauseNamesNoHolder(t *testing.T) {
 	// The failover is noticed within checkInterval (3 s), and the pause then lasts for testPause (20 s).
+	// So these timeouts, of waiters that queue in this order, all run out in the pause.
 	endInThePause := []time.Duration{
 		10 * time.Second, // the first waiter of the process, which asks the server
 		8 * time.Second,  // gives up while it is queued behind the first
-		12 * time.Second, // gets its turn in the pause
+		12 * time.Second, // gets its turn when the first gives up
 	}
 	const outlastsThePause = time.Minute
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
-		withoutFailover := p.engine(t, nil) // So this process keeps the lock throughout.
+		withoutFailover := p.engine(t, nil) // A process without the option keeps its lock despite the failover.
 		holdUntilCleanup(t, p.lock(withoutFailover, "x"))
 		l := p.lock(p.open(t), "x")
 		var impatient []<-chan error
@@ -358,21 +363,22 @@ func TestAWaitThatEndsInThePauseNamesNoHolder(t *testing.T) {
 
 		p.failOverTo("b")
 		for _, result := range impatient {
-			wantPaused(t, <-result)
+			wantErrorOfThePause(t, <-result)
 		}
 		wantError(t, "the waiter that outlasts the pause", <-patient, core.ErrNotAcquired)
 	})
 }
 
-// With the option Failover, an acquire needs a successful check of the primary. If the check's login is refused,
-// Verify and Acquire fail. In an outage only TryAcquire fails, while Acquire waits and repeats the check at a
-// moderate rate.
+// With the option Failover, an acquire needs a successful check of the primary. If the check's login is refused (a
+// "mistake" in the settings), Acquire fails, and so does Verify, which a provider calls when it opens. In an outage
+// a provider can still open, TryAcquire fails, and Acquire waits and repeats the check every one or two seconds.
 func TestAcquiresWhileChecksFail(t *testing.T) {
 	const (
 		outage       = time.Minute
 		longestRetry = 2 * time.Second // between failed checks, see NewFailover; jitter takes off up to a half
+		extraChecks  = 10              // slack for the four calls before the last Acquire, and for the first retries, which are faster
 		fewestChecks = int(outage / longestRetry)
-		mostChecks   = int(outage/(longestRetry/2)) + 10 // and the checks of the earlier calls, and the first, faster retries
+		mostChecks   = int(outage/(longestRetry/2)) + extraChecks
 	)
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
@@ -414,29 +420,30 @@ func TestATryGivesUpOnAnAddressThatKeepsMoving(t *testing.T) {
 			defer timer.Stop()
 		}
 		_, err := p.lock(p.open(t), "x").TryAcquire(t.Context())
-		wantPaused(t, err)
+		wantErrorOfThePause(t, err)
 	})
 }
 
-// Grants pause until the failover marker on the server is testPause old. If the server's clock is set back by a day,
-// the marker lies in the future, and the next check gives it the present time. So new processes wait for one pause
-// and not for a day, and existing holds continue.
+// Grants pause until the time in the failover marker on the server is testPause old. If the server's clock is set back
+// by a day, that time lies in the future, and the next check replaces it with the present. So grants resume one pause
+// after that check and not after a day, and existing holds continue.
 func TestAClockThatIsSetBackCostsOnePauseAndNoHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
 		existing := acquire(t, p.lock(p.open(t), "x"))
 		p.with(func() { p.offset = -24 * time.Hour }) // of the server's clock
-		time.Sleep(checkInterval + testPause)
+		time.Sleep(checkInterval + testPause)         // until the next check, and the end of the pause that it begins
 
 		start := time.Now()
 		acquire(t, p.lock(p.open(t), "y"))
-		wantSame(t, "the wait of a new process", time.Since(start), 0)
+		wantSame(t, "the wait of a process that starts after that pause", time.Since(start), 0)
 		wantSame(t, "the error of the existing hold", existing.Err(), nil)
 	})
 }
 
-// Opening a provider (Verify) and a health check (Check) do not write the failover marker, because that would start
-// the pause of grants before the first acquire. Check reports the pause that is still to come as a fact.
+// With the option Failover, the first acquire on a new primary writes a marker there, which begins a pause of grants.
+// Opening a provider (Verify) and a health check (Check) write no marker, so that they do not use up that pause.
+// Check reports the pause that is still to come as a fact, and not as a warning.
 func TestVerifyAndCheckOnlyRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newlyPromotedPrimary()
@@ -444,8 +451,9 @@ func TestVerifyAndCheckOnlyRead(t *testing.T) {
 		wantSame(t, "the error of Verify", failover.Verify(t.Context()), nil)
 
 		// The server has no marker, or only the replicated one of the former primary.
-		replicated := marker{epoch: "replicated", since: 1, server: "former"}
-		for _, stored := range []string{"", replicated.String()} {
+		const noMarker = ""
+		ofFormerPrimary := marker{epoch: "any", since: 1, server: "former"} // Only the server matters.
+		for _, stored := range []string{noMarker, ofFormerPrimary.String()} {
 			p.with(func() { p.marker = stored })
 			var r core.Report
 			wouldWait, err := failover.Check(t.Context(), &r)

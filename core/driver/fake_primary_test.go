@@ -19,23 +19,23 @@ import (
 // testPause is the option Failover of the tests: how long no lock is granted after a failover.
 const testPause = 20 * time.Second
 
-// trustedCheck is how much of trustFor a provider relies on: it subtracts 1 % and 2 ms for clock drift.
-const trustedCheck = trustFor - trustFor/100 - 2*time.Millisecond
+// trustForLessDrift is how much of trustFor a provider relies on: it subtracts 1 % and 2 ms for clock drift.
+const trustForLessDrift = trustFor - trustFor/100 - 2*time.Millisecond
 
 // A fakePrimary is an address, and the server behind it. It is also the observer of its engines.
 type fakePrimary struct {
 	fakeBackend
 
-	state  sync.Mutex       // guards the fields below
-	server string           // the identity of the server that the address leads to
-	marker string           // as the server stores it, or ""
-	offset time.Duration    // of the server's clock
-	delay  time.Duration    // of the reply to a read
-	err    error            // of every read
-	reads  []time.Time      // when each began
-	marks  int              // how many markers were written
-	left   []string         // the arguments of LeaveOthers
-	events []core.EventType // EventDegraded and EventRecovered, which report the pause
+	state      sync.Mutex       // guards the fields below
+	server     string           // the identity of the server that the address leads to
+	marker     string           // as the server stores it, or ""
+	offset     time.Duration    // of the server's clock
+	delay      time.Duration    // of the reply to a read
+	err        error            // of every read
+	reads      []time.Time      // when each began
+	marks      int              // how many markers were written
+	confinedTo []string         // the argument of each call of LeaveOthers
+	events     []core.EventType // EventDegraded and EventRecovered, which report the pause
 }
 
 // newlyPromotedPrimary returns the server "a" without a marker, so that the first acquire begins the pause.
@@ -75,7 +75,15 @@ func (p *fakePrimary) Mark(_ context.Context, seen Sighting, marker string) erro
 	return nil
 }
 
-func (p *fakePrimary) LeaveOthers(server string) { p.with(func() { p.left = append(p.left, server) }) }
+func (p *fakePrimary) LeaveOthers(server string) {
+	p.with(func() { p.confinedTo = append(p.confinedTo, server) })
+}
+
+// connectedServer returns the server to which a provider has last confined its connections.
+func (p *fakePrimary) connectedServer() (server string) {
+	p.with(func() { server = p.confinedTo[len(p.confinedTo)-1] })
+	return server
+}
 
 func (p *fakePrimary) Observe(_ context.Context, e core.Event) {
 	if e.Type == core.EventDegraded || e.Type == core.EventRecovered {
@@ -86,8 +94,8 @@ func (p *fakePrimary) Observe(_ context.Context, e core.Event) {
 // failOverTo makes the address lead to another server. Providers notice that at their next check.
 func (p *fakePrimary) failOverTo(server string) { p.with(func() { p.server = server }) }
 
-// moveTo is failOverTo, except that a new connection of e finds the other server at once.
-func (p *fakePrimary) moveTo(server string, e *Engine) {
+// failOverAndReconnect is failOverTo, except that a new connection of e finds the other server at once.
+func (p *fakePrimary) failOverAndReconnect(server string, e *Engine) {
 	p.failOverTo(server)
 	e.cfg.Failover.Connected(server)
 }
@@ -149,8 +157,8 @@ func checkNow(t *testing.T, e *Engine) error {
 	return e.cfg.Failover.check(t.Context(), mayMark)
 }
 
-// wantPaused ends the test unless err says that grants are paused after a failover, and blames no holder.
-func wantPaused(t *testing.T, err error) {
+// wantErrorOfThePause ends the test unless err says that grants are paused after a failover, and blames no holder.
+func wantErrorOfThePause(t *testing.T, err error) {
 	t.Helper()
 	if e := core.Explain(err); e.Class != core.NotReady || e.Option != failoverOption || errors.Is(err, core.ErrNotAcquired) {
 		t.Fatalf("the error is %v, want that of the pause", err)

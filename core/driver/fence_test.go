@@ -12,10 +12,11 @@ import (
 
 // A fakeFenceTable stands for the database table in which Fence stores the greatest token of each lock and resource.
 type fakeFenceTable struct {
-	tokens     map[string]string // by FenceRow.ID
-	onRaise    func() error      // unless nil, it replaces each statement, which fails with its error
-	raised     []FenceRow        // the rows that the last call of Fence has written
-	rolledBack bool              // the last call of Fence has rolled its transaction back
+	tokens      map[string]string // by FenceRow.ID
+	onStatement func() error      // unless nil, it replaces each statement, which fails with its error
+	written     []FenceRow        // the rows that the last call of Fence has written
+	lastErr     error             // what the last call of Fence has returned
+	rolledBack  bool              // the last call of Fence has rolled its transaction back
 }
 
 func newFenceTable() *fakeFenceTable { return &fakeFenceTable{tokens: map[string]string{}} }
@@ -23,9 +24,10 @@ func newFenceTable() *fakeFenceTable { return &fakeFenceTable{tokens: map[string
 // wantFence calls Fence, whose error must match want. Fence must roll the transaction back if, and only if, it fails.
 func (db *fakeFenceTable) wantFence(t *testing.T, h core.Handle, resource string, want error) {
 	t.Helper()
-	db.raised = nil
+	db.written = nil
 	db.rolledBack = false
 	err := Fence(FenceTx{Raise: db.raise, Rollback: func() { db.rolledBack = true }}, h, resource)
+	db.lastErr = err
 	if !errors.Is(err, want) {
 		t.Fatalf("Fence: %v, want %v", err, want)
 	}
@@ -33,10 +35,10 @@ func (db *fakeFenceTable) wantFence(t *testing.T, h core.Handle, resource string
 }
 
 func (db *fakeFenceTable) raise(row FenceRow) (string, error) {
-	if db.onRaise != nil {
-		return "", db.onRaise()
+	if db.onStatement != nil {
+		return "", db.onStatement()
 	}
-	db.raised = append(db.raised, row)
+	db.written = append(db.written, row)
 	db.tokens[row.ID] = max(db.tokens[row.ID], row.Token)
 	return db.tokens[row.ID], nil
 }
@@ -74,21 +76,22 @@ func holdWithToken(t *testing.T, name string, token uint64) core.Handle {
 // The row that Fence writes is a stored format, which other releases read. It is all ASCII: the names are escaped
 // and cut, and the token is padded so that it sorts as text.
 func TestTheFormatOfAFenceRow(t *testing.T) {
+	const token, offset = 10, 990 // A program may add an offset to its tokens, by a wrapper of the handle.
 	db := newFenceTable()
-	h := holdWithToken(t, "é", 10)
+	h := holdWithToken(t, "é", token)
 	var accepted error // no error
-	db.wantFence(t, offsetHandle{Handle: h, offset: 990}, "ledger\n", accepted)
-	wantSame(t, "the row", db.raised[0], FenceRow{
+	db.wantFence(t, offsetHandle{Handle: h, offset: offset}, "ledger\n", accepted)
+	wantSame(t, "the row", db.written[0], FenceRow{
 		// The SHA-256 of "lock 2 éledger\n", where 2 is the length of the lock's name in bytes.
 		ID:       "676e00aafefb1c0ebca449914c6de553d77697f7582591ea93e59f65ace40d74",
 		Resource: `ledger\n`,
 		LockName: "\\u00e9",
-		Token:    "00000000000000001000", // the token plus the wrapper's offset, in 20 digits
+		Token:    "00000000000000001000", // token + offset, in 20 digits
 	})
 
 	const maxLabelBytes = 255 // see FenceRow.Resource
 	db.wantFence(t, h, strings.Repeat("é", 1000), accepted)
-	wantSame(t, "the stored length of a long resource", len(db.raised[0].Resource), maxLabelBytes)
+	wantSame(t, "the stored length of a long resource", len(db.written[0].Resource), maxLabelBytes)
 }
 
 // Once a later holder of a lock has fenced a resource, Fence refuses the earlier holder with ErrLost. Other
@@ -121,10 +124,10 @@ func TestFenceChecksTheHandleAfterItsStatements(t *testing.T) {
 // The error of a refused fence ends with the SQL that deletes the resource's rows, for an operator to copy.
 // Databases escape quotes differently, so a resource with a quote is looked up by the ID of its row.
 func TestARefusalEndsWithItsRemedy(t *testing.T) {
-	const rowID, storedToken = "ab", "2"
+	const rowID, storedToken = "ab", "2" // Any values will do.
 	for resource, wantEnd := range map[string]string{
-		"ledger": "resource = 'ledger'",
-		"it's":   "id = '" + rowID + "') AS refused)",
+		"ledger": "DELETE FROM distlock_fence WHERE resource = 'ledger'",
+		"it's":   "(SELECT resource FROM (SELECT DISTINCT resource FROM distlock_fence WHERE id = '" + rowID + "') AS refused)",
 	} {
 		err := refusedByFence(FenceRow{ID: rowID, Resource: resource}, storedToken)
 		if !strings.HasSuffix(err.Error(), wantEnd) {
@@ -133,24 +136,25 @@ func TestARefusalEndsWithItsRemedy(t *testing.T) {
 	}
 }
 
-// PruneFences deletes rows that have not been used for a given time. The table has no time column, so one call marks
-// a row by setting its counter of commits to the time multiplied by fenceMarkUnit, and a later call deletes the row
-// if that mark is unchanged and old. Each row gets a statement of its own, and the first error ends the call.
+// PruneFences deletes rows that have not been used for a given time. The table has no time column, only a counter of
+// commits, to which each Fence adds 1. So one call marks a row by setting that counter to the time with nine zeros, and
+// a later call deletes the row if the mark is intact and old. Each row gets its own statement, and an error ends the call.
 func TestPruneFencesChangesOneRowAtATime(t *testing.T) {
 	const (
 		now  = 2_000_000_000 // the database's Unix time
 		hour = 3600
 	)
-	pagesAfterID := map[string][]FenceUse{
+	markOf := func(unixTime int64) int64 { return unixTime * fenceMarkUnit }
+	pagesAfterID := map[string][]FenceUse{ // The table is read in two pages.
 		"": {
-			{ID: "01", Commits: fenceMarkUnit, Now: now},                // too small for a mark: gets one
-			{ID: "02", Commits: minFenceMark, Now: now},                 // the oldest possible mark: deleted
-			{ID: "no hex", Commits: 1, Now: now},                        // not a row of Fence: ignored
-			{ID: "03", Commits: (now - hour) * fenceMarkUnit, Now: now}, // marked just an hour ago: kept
+			{ID: "01", Commits: markOf(1), Now: now},          // too small for a mark, so it is a real count: gets a mark
+			{ID: "02", Commits: minFenceMark, Now: now},       // the oldest possible mark, of the year 2001: deleted
+			{ID: "no hex", Commits: 1, Now: now},              // not a row of Fence: ignored
+			{ID: "03", Commits: markOf(now - hour), Now: now}, // marked just an hour ago: kept
 		},
 		"03": {
-			{ID: "04", Commits: minFenceMark + 1, Now: now},                 // used since its mark: gets a new one
-			{ID: "05", Commits: (now - hour - 1) * fenceMarkUnit, Now: now}, // marked over an hour ago: deleted
+			{ID: "04", Commits: minFenceMark + 1, Now: now},       // one Fence since its mark: gets a new mark
+			{ID: "05", Commits: markOf(now - hour - 1), Now: now}, // marked over an hour ago: deleted
 		},
 	}
 	for name, c := range map[string]struct {
@@ -174,7 +178,7 @@ func TestPruneFencesChangesOneRowAtATime(t *testing.T) {
 			Page: func(after string) ([]FenceUse, error) { return pagesAfterID[after], c.readErr },
 			Exec: func(statement string) (rows int64, err error) {
 				words := strings.Fields(statement)
-				sent = append(sent, words[0]+" "+words[len(words)-1])
+				sent = append(sent, words[0]+" "+words[len(words)-1]) // Each statement ends with its row's ID.
 				return 1, c.writeErr
 			},
 		}
@@ -193,19 +197,21 @@ func TestFenceLocksRowsInOneOrder(t *testing.T) {
 	b := holdWithToken(t, "b", 10)
 	var accepted error // no error
 	db.wantFence(t, groupOf(a, b), "ledger", accepted)
-	forward := db.raised
+	forward := db.written
 	db.wantFence(t, groupOf(b, a), "ledger", accepted)
-	backward := db.raised
+	backward := db.written
 	if len(forward) != 2 || !slices.Equal(forward, backward) {
 		t.Fatalf("rows %v, and then %v; want the same two rows in the same order", forward, backward)
 	}
 }
 
-// Fence refuses a handle or a resource that it cannot protect, before it sends any statement.
+// Fence refuses a handle or a resource that it cannot protect, before it sends any statement. A group is one handle of
+// several locks, such as core.AcquireAll returns.
 func TestFenceRefusesBeforeItsFirstStatement(t *testing.T) {
 	valid := holdWithToken(t, "a", 10)
 	sameName := holdWithToken(t, "a", 20)
-	noToken := holdWithToken(t, "b", 0)
+	noToken := holdWithToken(t, "b", 0)                      // as on a backend without fencing tokens
+	offsetOnly := offsetHandle{Handle: noToken, offset: 990} // Its Token is not 0, but the same for every holder.
 	released := holdWithToken(t, "c", 10)
 	wantSame(t, "the error of the release", released.Release(t.Context()), nil)
 
@@ -214,20 +220,20 @@ func TestFenceRefusesBeforeItsFirstStatement(t *testing.T) {
 		resource string
 		want     error
 	}{
-		"no handle":                {handle: nil, resource: "ledger", want: core.ErrInvalid},
-		"no resource":              {handle: valid, resource: "", want: core.ErrInvalid},
-		"no token":                 {handle: noToken, resource: "ledger", want: core.ErrInvalid},
-		"an offset but no token":   {handle: offsetHandle{Handle: noToken, offset: 990}, resource: "ledger", want: core.ErrInvalid},
-		"a member without a token": {handle: groupOf(valid, noToken), resource: "ledger", want: core.ErrInvalid},
-		"no member":                {handle: groupOf(), resource: "ledger", want: core.ErrInvalid},
-		"one name twice":           {handle: groupOf(valid, sameName), resource: "ledger", want: core.ErrInvalid},
-		"a wrapper without Unwrap": {handle: struct{ core.Handle }{valid}, resource: "ledger", want: errors.ErrUnsupported},
-		"a released hold":          {handle: released, resource: "ledger", want: core.ErrReleased},
+		"no handle":                     {handle: nil, resource: "ledger", want: core.ErrInvalid},
+		"no resource":                   {handle: valid, resource: "", want: core.ErrInvalid},
+		"no token":                      {handle: noToken, resource: "ledger", want: core.ErrInvalid},
+		"an offset but no token":        {handle: offsetOnly, resource: "ledger", want: core.ErrInvalid},
+		"a group with a tokenless lock": {handle: groupOf(valid, noToken), resource: "ledger", want: core.ErrInvalid},
+		"a group of no locks":           {handle: groupOf(), resource: "ledger", want: core.ErrInvalid},
+		"a group with one name twice":   {handle: groupOf(valid, sameName), resource: "ledger", want: core.ErrInvalid},
+		"a wrapper without Unwrap":      {handle: struct{ core.Handle }{valid}, resource: "ledger", want: errors.ErrUnsupported},
+		"a released hold":               {handle: released, resource: "ledger", want: core.ErrReleased},
 	} {
 		t.Run(name, func(t *testing.T) {
 			db := newFenceTable()
 			db.wantFence(t, c.handle, c.resource, c.want)
-			wantSame(t, "statements", len(db.raised), 0)
+			wantSame(t, "rows written", len(db.written), 0)
 		})
 	}
 }
@@ -239,33 +245,38 @@ func TestAFailedFenceNamesTheEndOfItsHold(t *testing.T) {
 	h := holdWithToken(t, "a", 10)
 
 	// The statement fails while the hold lasts.
-	db.onRaise = func() error { return errDown }
+	db.onStatement = func() error { return errDown }
 	db.wantFence(t, h, "ledger", errDown)
 
 	// The hold ends during the statement, which then fails.
-	db.onRaise = func() error {
+	db.onStatement = func() error {
 		wantSame(t, "the error of the release", h.Release(t.Context()), nil)
 		return errDown
 	}
 	db.wantFence(t, h, "ledger", core.ErrReleased)
+	wantError(t, "the same call of Fence", db.lastErr, errDown)
 }
 
 // A health check compares the greatest token in the fence table with the backend's next token. It warns only if the
 // table is ahead, as after a restore of the backend, because Fence would then refuse new holders.
 func TestCompareFence(t *testing.T) {
-	const nextToken = 7
+	const (
+		nextToken = 7
+		notAhead  = "no token in distlock_fence is ahead of this backend"
+		ahead     = "distlock_fence is ahead of this backend"
+	)
 	for name, c := range map[string]struct {
 		greatestStored string
-		wantFact       string // its beginning
+		wantFact       string
 		wantWarning    bool
 	}{
-		"an empty table":  {greatestStored: "", wantFact: "no token"},
-		"the same token":  {greatestStored: "00000000000000000007", wantFact: "no token"},
-		"a greater token": {greatestStored: "00000000000000000008", wantFact: "distlock_fence is ahead", wantWarning: true},
+		"an empty table":  {greatestStored: "", wantFact: notAhead},
+		"the same token":  {greatestStored: "00000000000000000007", wantFact: notAhead},
+		"a greater token": {greatestStored: "00000000000000000008", wantFact: ahead, wantWarning: true},
 	} {
 		r := core.Report{Facts: map[string]string{}}
 		CompareFence(&r, FenceRow{Resource: "a", Token: c.greatestStored}, nextToken)
-		if warned := len(r.Warnings) > 0; warned != c.wantWarning || !strings.HasPrefix(r.Facts["fence"], c.wantFact) {
+		if warned := len(r.Warnings) > 0; warned != c.wantWarning || r.Facts["fence"] != c.wantFact {
 			t.Errorf("%s: the report is %+v; want the fact %q, and a warning: %t", name, r, c.wantFact, c.wantWarning)
 		}
 	}

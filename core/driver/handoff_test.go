@@ -46,16 +46,18 @@ func runHandoffs(t *testing.T, limit Handoff, waiters int, holdTime time.Duratio
 // times in a row. Fencing tokens still grow from each hold to the next.
 func TestLocalHandoff(t *testing.T) {
 	const (
-		count         = 4
-		waiters       = 11
-		holdTime      = 0
-		holds         = waiters + 1             // and the first holder
-		holdsPerGrant = count + 1               // the server's grant, and its hand-offs
-		wantReleases  = holds/holdsPerGrant + 1 // one for each full run, and one for the rest
+		count          = 4
+		holdsPerGrant  = 1 + count // the server's grant, and its hand-offs
+		fullRuns       = 2         // of holdsPerGrant holds
+		holdsInLastRun = 2
+		waiters        = fullRuns*holdsPerGrant + holdsInLastRun - 1 // all but the first holder
+		wantReleases   = fullRuns + 1                                // one at the end of each run
+		holdTime       = 0
 	)
 	synctest.Test(t, func(t *testing.T) {
 		tokens, releases := runHandoffs(t, Handoff{Count: count, For: time.Hour}, waiters, holdTime)
 		wantSame(t, "releases at the server", releases, wantReleases)
+		wantSame(t, "the number of tokens", len(tokens), waiters)
 		for i := 1; i < len(tokens); i++ {
 			if tokens[i] <= tokens[i-1] {
 				t.Errorf("tokens do not grow: %v", tokens)
@@ -70,7 +72,7 @@ func TestLocalHandoffIsBoundedInTime(t *testing.T) {
 	const (
 		timeLimit    = 3 * time.Second
 		waiters      = 11
-		holdTime     = time.Second
+		holdTime     = time.Second                         // of each waiter; the first holder releases at once
 		wantReleases = int(waiters*holdTime/timeLimit) + 1 // after 3 s, 6 s and 9 s, and by the last waiter
 	)
 	synctest.Test(t, func(t *testing.T) {
@@ -99,11 +101,13 @@ func TestLocalHandoffEndsWithTheTokensInReserve(t *testing.T) {
 // A hold that was handed off within the process has its lease renewed like any other, and so outlasts several leases.
 func TestLeaseIsRenewedAfterAHandoff(t *testing.T) {
 	const (
-		waiters  = fakeSpareTokens // So each waiter gets the lock by a hand-off.
+		waiters  = fakeSpareTokens // A grant of the fake server allows that many hand-offs.
 		holdTime = 3 * leaseDuration
 	)
 	synctest.Test(t, func(t *testing.T) {
-		runHandoffs(t, Handoff{Count: 100, For: time.Hour}, waiters, holdTime) // It fails the test if a hold is lost.
+		// Each waiter keeps the lock for holdTime, and runHandoffs fails the test if its hold is lost meanwhile.
+		_, releases := runHandoffs(t, Handoff{Count: 100, For: time.Hour}, waiters, holdTime)
+		wantSame(t, "releases at the server", releases, 1) // the last; all others were hand-offs
 	})
 }
 

@@ -50,8 +50,8 @@ type handoverTest struct {
 	handovers int // requests that have both released and claimed
 	holder    core.Handle
 
-	first, second chan core.Handle // the result of each waiter: its handle, or nil after an error
-	cancelFirst   context.CancelFunc
+	firstWaiter, secondWaiter chan core.Handle // the result of each waiter: its handle, or nil after an error
+	cancelFirstWaiter         context.CancelFunc
 }
 
 // newHolderWithTwoWaiters takes the lock "a", and queues two waiters behind the holder.
@@ -71,11 +71,14 @@ func newHolderWithTwoWaiters(t *testing.T) *handoverTest {
 		return result
 	}
 	firstCtx, cancel := context.WithCancel(t.Context())
-	s.cancelFirst = cancel
-	s.first = startWaiter(firstCtx)
-	s.second = startWaiter(t.Context())
+	s.cancelFirstWaiter = cancel
+	s.firstWaiter = startWaiter(firstCtx)
+	s.secondWaiter = startWaiter(t.Context())
 	return s
 }
+
+// heldAtServer reports whether the server has an owner for the lock.
+func (s *handoverTest) heldAtServer() bool { return s.backend.held("a") }
 
 // wantServedInOrder checks that the waiters get the lock in order and with growing tokens. It releases each hold,
 // after which the lock must be free.
@@ -84,15 +87,15 @@ func (s *handoverTest) wantServedInOrder(t *testing.T, waiters ...chan core.Hand
 	last := s.holder.Token()
 	for _, waiter := range waiters {
 		h := <-waiter
-		if h == nil || h.Token() <= last || !s.backend.held("a") {
-			t.Fatalf("a waiter got %v, held at the server: %t; want a hold with a token above %d", h, s.backend.held("a"), last)
+		if h == nil || h.Token() <= last || !s.heldAtServer() {
+			t.Fatalf("a waiter got %v, held at the server: %t; want a hold with a token above %d", h, s.heldAtServer(), last)
 		}
 		last = h.Token()
 		if err := h.Release(t.Context()); err != nil {
 			t.Errorf("Release: %v", err)
 		}
 	}
-	if s.backend.held("a") {
+	if s.heldAtServer() {
 		t.Error("the lock is held at the end")
 	}
 }
@@ -104,7 +107,7 @@ func TestReleaseClaimsForTheNextWaiter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newHolderWithTwoWaiters(t)
 		wantSame(t, "the error of the release", s.holder.Release(t.Context()), nil)
-		s.wantServedInOrder(t, s.first, s.second)
+		s.wantServedInOrder(t, s.firstWaiter, s.secondWaiter) // Each waiter releases the lock in its turn.
 		wantSame(t, "releases that also claimed", s.handovers, waiters)
 		wantSame(t, "all releases", s.backend.releases, waiters+1) // and the first holder
 	})
@@ -126,13 +129,13 @@ func TestClaimForACancelledWaiterIsReleased(t *testing.T) {
 			}
 			start := time.Now()
 			go s.holder.Release(t.Context())
-			synctest.Wait() // The request is in flight, for a second.
+			synctest.Wait() // The fake server is slow, so the request is still in flight.
 
-			s.cancelFirst()
-			wantSame(t, "the handle of the cancelled waiter", <-s.first, nil)
+			s.cancelFirstWaiter()
+			wantSame(t, "the handle of the cancelled waiter", <-s.firstWaiter, nil) // Its Acquire has failed.
 			wantSame(t, "the time until the cancelled waiter returns", time.Since(start), 0)
 
-			s.wantServedInOrder(t, s.second)
+			s.wantServedInOrder(t, s.secondWaiter)
 			if took := time.Since(start); took >= leaseDuration {
 				t.Errorf("the next waiter was served after %v, want less than the lease of %v", took, leaseDuration)
 			}
@@ -146,10 +149,10 @@ func TestCloseDuringAHandoverLeavesNoClaim(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newHolderWithTwoWaiters(t)
 		go s.holder.Release(t.Context())
-		synctest.Wait() // The request is in flight, for a second.
+		synctest.Wait() // The fake server is slow, so the request is still in flight.
 
 		s.engine.Close()
-		wantSame(t, "held at the server after Close", s.backend.held("a"), false)
+		wantSame(t, "held at the server after Close", s.heldAtServer(), false)
 	})
 }
 
@@ -170,7 +173,7 @@ func TestHandoverReportsTheErrorOfTheRelease(t *testing.T) {
 			}
 
 			wantError(t, "Release", s.holder.Release(t.Context()), failure)
-			s.wantServedInOrder(t, s.first, s.second)
+			s.wantServedInOrder(t, s.firstWaiter, s.secondWaiter)
 		})
 	}
 }
@@ -213,8 +216,8 @@ func newBusyLock(t *testing.T) *busyLock {
 	return b
 }
 
-// addWaiter queues an Acquire. The returned function waits for its result, and makes its handle b.holder.
-func (b *busyLock) addWaiter(ctx context.Context) (await func() error) {
+// queueAcquire queues an Acquire. The returned function waits for its result, and makes its handle b.holder.
+func (b *busyLock) queueAcquire(ctx context.Context) (await func() error) {
 	result := make(chan error, 1)
 	var h core.Handle
 	go func() {
@@ -230,16 +233,19 @@ func (b *busyLock) addWaiter(ctx context.Context) (await func() error) {
 	}
 }
 
+// heldAtServer reports whether the server has an owner for the lock.
+func (b *busyLock) heldAtServer() bool { return b.backend.held("a") }
+
 // passOn releases the lock to a new waiter n times, and returns for how long the lock was free in all.
 func (b *busyLock) passOn(t *testing.T, n int) (freeFor time.Duration) {
 	t.Helper()
 	for range n {
-		await := b.addWaiter(t.Context())
+		await := b.queueAcquire(t.Context())
 		start := time.Now()
 		wantSame(t, "the error of the release", b.holder.Release(t.Context()), nil)
 		wantSame(t, "the duration of the release", time.Since(start), 0)
 		synctest.Wait()
-		wasFree := !b.backend.held("a")
+		wasFree := !b.heldAtServer()
 		wantSame(t, "the error of the waiter", await(), nil)
 		waited := time.Since(start)
 		if wasFree != (waited > 0) {
@@ -292,9 +298,9 @@ func TestAChainEndsAfterItsCountAndItsTime(t *testing.T) {
 	}
 }
 
-// atEndOfChain returns a lock that its process has handed over so often and for so long that the next release
+// lockAfterLongChain returns a lock that its process has handed over so often and for so long that the next release
 // leaves it free for chainPause.
-func atEndOfChain(t *testing.T) *busyLock {
+func lockAfterLongChain(t *testing.T) *busyLock {
 	t.Helper()
 	b := newBusyLock(t)
 	b.passOn(t, chainCount)
@@ -306,24 +312,25 @@ func atEndOfChain(t *testing.T) *busyLock {
 // that polls can take the lock until the last moment of that pause. The waiters of the first process follow in order.
 func TestAPollerGetsInAtTheEndOfAChain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := atEndOfChain(t)
-		awaitFirst := b.addWaiter(t.Context())
-		awaitSecond := b.addWaiter(t.Context())
-		b.holder.Release(t.Context())
+		lock := lockAfterLongChain(t) // It is held, and its next release ends the chain.
+		firstResult := lock.queueAcquire(t.Context())
+		secondResult := lock.queueAcquire(t.Context())
+		lock.holder.Release(t.Context())
 
 		time.Sleep(chainPause - time.Nanosecond)
-		otherProcess := b.backend.engine(t, nil)
-		poller, err := b.backend.lock(otherProcess, "a").TryAcquire(t.Context())
+		otherProcess := lock.backend.engine(t, nil)
+		poller, err := lock.backend.lock(otherProcess, "a").TryAcquire(t.Context())
 		wantSame(t, "the error of the poller", err, nil)
-		time.Sleep(time.Second)
+		time.Sleep(time.Second) // The pause ends, and the first waiter finds the lock held.
 		poller.Release(t.Context())
 
-		for _, await := range []func() error{awaitFirst, awaitSecond} {
-			wantSame(t, "the error of a waiter", await(), nil) // The waiter is now b.holder.
-			if b.holder.Token() <= poller.Token() {
-				t.Fatalf("a waiter has the token %d, want more than the poller's %d", b.holder.Token(), poller.Token())
+		// Tokens grow with each grant, so they show that both waiters come after the poller.
+		for _, waiterResult := range []func() error{firstResult, secondResult} {
+			wantSame(t, "the error of a waiter", waiterResult(), nil) // The waiter is now lock.holder.
+			if lock.holder.Token() <= poller.Token() {
+				t.Fatalf("a waiter has the token %d, want more than the poller's %d", lock.holder.Token(), poller.Token())
 			}
-			b.holder.Release(t.Context())
+			lock.holder.Release(t.Context())
 		}
 	})
 }
@@ -331,20 +338,20 @@ func TestAPollerGetsInAtTheEndOfAChain(t *testing.T) {
 // After a long chain of hand-overs within one process, the next waiter pauses to give other processes a chance.
 // If its deadline passes in that pause, it fails as for a held lock, and the waiter behind it does not pause again.
 func TestThePauseOfAChainEndsWithItsWaiter(t *testing.T) {
-	const timeout = chainPause / 5
+	const timeout = chainPause / 5 // of the first waiter; it runs out in the pause
 	synctest.Test(t, func(t *testing.T) {
-		b := atEndOfChain(t)
+		lock := lockAfterLongChain(t) // It is held, and its next release ends the chain.
 		ctx, cancel := context.WithTimeout(t.Context(), timeout)
 		defer cancel()
-		awaitFirst := b.addWaiter(ctx)
-		awaitSecond := b.addWaiter(t.Context())
+		firstResult := lock.queueAcquire(ctx)
+		secondResult := lock.queueAcquire(t.Context())
 		start := time.Now()
-		b.holder.Release(t.Context())
+		lock.holder.Release(t.Context())
 
-		err := awaitFirst()
+		err := firstResult()
 		wantError(t, "the first waiter", err, context.DeadlineExceeded)
 		wantError(t, "the first waiter", err, core.ErrNotAcquired)
-		wantSame(t, "the error of the second waiter", awaitSecond(), nil)
+		wantSame(t, "the error of the second waiter", secondResult(), nil)
 		wantSame(t, "the wait of the second waiter", time.Since(start), timeout)
 	})
 }
@@ -353,15 +360,15 @@ func TestThePauseOfAChainEndsWithItsWaiter(t *testing.T) {
 // Close ends that pause at once, and the waiter does not take the lock.
 func TestCloseEndsThePauseOfAChain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := atEndOfChain(t)
-		await := b.addWaiter(t.Context())
+		lock := lockAfterLongChain(t) // It is held, and its next release ends the chain.
+		waiterResult := lock.queueAcquire(t.Context())
 		start := time.Now()
-		b.holder.Release(t.Context())
+		lock.holder.Release(t.Context())
 
-		b.engine.Close()
-		wantError(t, "the waiter", await(), core.ErrClosed)
+		lock.engine.Close()
+		wantError(t, "the waiter", waiterResult(), core.ErrClosed)
 		wantSame(t, "the duration of the wait", time.Since(start), 0)
-		wantSame(t, "held at the server", b.backend.held("a"), false)
+		wantSame(t, "held at the server", lock.heldAtServer(), false)
 	})
 }
 
@@ -369,13 +376,13 @@ func TestCloseEndsThePauseOfAChain(t *testing.T) {
 // chance. If the release finds the hold already lost, the waiter asks the server at once instead.
 func TestNoPauseFollowsAFailedRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := atEndOfChain(t)
-		await := b.addWaiter(t.Context())
+		lock := lockAfterLongChain(t) // It is held, and its next release ends the chain.
+		waiterResult := lock.queueAcquire(t.Context())
 		start := time.Now()
-		clear(b.backend.owners) // The server forgets the hold.
+		clear(lock.backend.owners) // The server forgets the hold.
 
-		wantError(t, "Release", b.holder.Release(t.Context()), core.ErrLost)
-		wantSame(t, "the error of the waiter", await(), nil)
+		wantError(t, "Release", lock.holder.Release(t.Context()), core.ErrLost)
+		wantSame(t, "the error of the waiter", waiterResult(), nil)
 		wantSame(t, "the duration of the wait", time.Since(start), 0)
 	})
 }
@@ -394,7 +401,9 @@ func TestAReleasedHoldIsNotRenewedAfterAHandover(t *testing.T) {
 				all.Go(func() {
 					h := acquire(t, f.lock(e, "a"))
 					time.Sleep(holdTime)
-					fromPredecessor := h.(*handle).hold.link // nil unless the lock was handed off
+
+					// A hand-off passes the previous hold's lease in a link, which the new hold must empty when it begins.
+					fromPredecessor := h.(*handle).hold.link // nil without a hand-off
 					if fromPredecessor != nil && fromPredecessor.lease != nil {
 						t.Errorf("%s: the hold still refers to its predecessor's lease, and so keeps that hold in memory", name)
 					}

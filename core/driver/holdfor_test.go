@@ -12,12 +12,12 @@ import (
 // A fixedTimeClaimer supports core.HoldFor for up to an hour.
 type fixedTimeClaimer struct {
 	portableClaimer
-	early time.Duration // how long before its request each lease begins
-	asked time.Duration // the lease that the engine has asked for
+	leaseAge   time.Duration // how long before its request each lease begins
+	askedLease time.Duration // the lease that the engine has asked for
 }
 
 func (c *fixedTimeClaimer) ForFixedTime(d time.Duration) (Claimer, error) {
-	c.asked = d
+	c.askedLease = d
 	if d > time.Hour {
 		return nil, core.ErrInvalid
 	}
@@ -27,14 +27,14 @@ func (c *fixedTimeClaimer) ForFixedTime(d time.Duration) (Claimer, error) {
 func (c *fixedTimeClaimer) Claim(ctx context.Context) (Claim, error) {
 	claim, err := c.portableClaimer.Claim(ctx)
 	if err == nil {
-		claim.(*fakeClaim).from = time.Now().Add(-c.early)
+		claim.(*fakeClaim).from = time.Now().Add(-c.leaseAge)
 	}
 	return claim, err
 }
 
-// fixedTime returns a claimer of the lock "a" for core.HoldFor, whose leases begin that long before their request.
-func (f *fakeBackend) fixedTime(early time.Duration) *fixedTimeClaimer {
-	return &fixedTimeClaimer{portableClaimer: portableClaimer{fakeClaimer{f, "a"}}, early: early}
+// claimerForHoldFor returns a claimer of the lock "a" that supports core.HoldFor.
+func (f *fakeBackend) claimerForHoldFor() *fixedTimeClaimer {
+	return &fixedTimeClaimer{portableClaimer: portableClaimer{fakeClaimer{f, "a"}}}
 }
 
 // core.HoldFor keeps a lock for a fixed time, by asking the backend for a lease of that length. The lease is rounded
@@ -53,10 +53,10 @@ func TestHoldForRoundsItsTimeUp(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f := new(fakeBackend)
-			claimer := f.fixedTime(0) // Its leases begin with their request.
+			claimer := f.claimerForHoldFor()
 			err := core.HoldFor(t.Context(), f.defaultEngine(t).NewLock("a", claimer), c.holdFor)
 			wantError(t, "HoldFor "+c.holdFor.String(), err, c.wantErr)
-			wantSame(t, "the lease for "+c.holdFor.String(), claimer.asked, c.wantLease)
+			wantSame(t, "the lease for "+c.holdFor.String(), claimer.askedLease, c.wantLease)
 		})
 	}
 }
@@ -77,8 +77,10 @@ func TestHoldForRenewsOnlyALeaseThatWouldEndTooEarly(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f := &fakeBackend{onRenew: func(context.Context, int) error { return c.renewalErr }}
 			e := f.defaultEngine(t)
+			claimer := f.claimerForHoldFor()
+			claimer.leaseAge = c.leaseAge
 			start := time.Now()
-			err := core.HoldFor(t.Context(), e.NewLock("a", f.fixedTime(c.leaseAge)), leaseDuration)
+			err := core.HoldFor(t.Context(), e.NewLock("a", claimer), leaseDuration)
 			wantError(t, name+": HoldFor", err, c.renewalErr)
 			synctest.Wait()
 			wantSame(t, name+": renewals", len(f.renewals(start)), c.wantRenewals)
@@ -93,10 +95,10 @@ func TestHoldForRenewsOnlyALeaseThatWouldEndTooEarly(t *testing.T) {
 func TestHoldForPausesLongerByItsTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const holdTime = leaseDuration
-		primary := &fakePrimary{server: "a"} // No client has seen this server yet, so it counts as a new primary.
-		e := primary.open(t)                 // an engine with the option Failover, whose pause is testPause
-		claimer := primary.fixedTime(0)      // Its leases begin with their request.
-		l := e.newRefWithoutClose().NewLock("a", claimer)
+		primary := newlyPromotedPrimary()
+		e := primary.open(t) // an engine with the option Failover, whose pause is testPause
+		claimer := primary.claimerForHoldFor()
+		l := e.newRefWithoutClose().NewLock("a", claimer) // through a Ref, as a real provider makes its locks
 		start := time.Now()
 		wantSame(t, "the error of HoldFor", core.HoldFor(t.Context(), l, holdTime), nil)
 		wantSame(t, "the wait", time.Since(start), testPause+holdTime)

@@ -138,8 +138,9 @@ func (c lostDuringLeaseClaimer) Claim(ctx context.Context) (Claim, error) {
 	return lostDuringLeaseClaim{claim.(*fakeClaim), c.engine}, nil
 }
 
-// A lock may be lost just after its grant, while the engine is setting up its renewals. The acquire then fails, and
-// no renewal is ever sent. The claimer of this test causes a loss at exactly that moment.
+// A lock may be lost just after its grant, while the engine is setting up its renewals. The acquire then fails with
+// ErrUnavailable, because ErrLost is for callers that have had the lock, and no renewal is ever sent. The claimer of
+// this test causes a loss at exactly that moment.
 func TestAHoldThatIsLostAsItBeginsIsNotRenewed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{}
