@@ -18,13 +18,20 @@ func delayEachMessage(d time.Duration) memory.Fault {
 	return func(ctx context.Context, _ memory.Message) error { return driver.Sleep(ctx, d) }
 }
 
-// On a slow server, the requests before a new job's first run take longer than the usual 10 s that its writes get.
-// The job still starts at its first try, which is the only one that this Wait allows.
+// Before its first run, a new job reads its state, adds itself to the list of jobs, and records the start. On a slow
+// server that takes longer than the usual limit for writes. The job still starts at its first try.
 func TestJobStartsAtOnceOnASlowServer(t *testing.T) {
+	const writeTimeout = 10 * time.Second     // that usual limit
+	const roundTrip = 1100 * time.Millisecond // Ten requests take longer than writeTimeout.
 	inFleet(t, func(t *testing.T, f *fleet) {
-		const roundTrip = 1100 * time.Millisecond // Reading and listing alone then take about 7 s.
-		f.fault = delayEachMessage(roundTrip / 2)
-		expectNilError(t, f.dailyJobOn("a", core.JobOptions{Wait: tryLockOnce}).Run(t.Context(), succeed))
+		f.fault = delayEachMessage(roundTrip / 2) // the request and the reply
+		began := time.Now()
+		expectNilError(t, f.dailyJobOn("a", core.JobOptions{Wait: tryLockOnce}).Run(t.Context(), func(context.Context) error {
+			if took := time.Since(began); took <= writeTimeout {
+				t.Errorf("the start took only %v; this test needs more than %v", took, writeTimeout)
+			}
+			return nil
+		}))
 	})
 }
 

@@ -10,20 +10,20 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
-// newRestarters returns the Restarter of each scheduler in the table in the comment of Restarter.
-func newRestarters() map[string]*core.Restarter {
-	const noLimit = -1
-	return map[string]*core.Restarter{
-		"loop":   {AfterLoss: true, AfterOutage: true, AfterMistake: true, MistakeRetries: noLimit, MaxPause: 32 * time.Second},
-		"robfig": {AfterLoss: true, AfterMistake: true},
-		"gocron": {AfterLoss: true, AfterOutage: true, AfterMistake: true, MistakeRetries: 3, AfterBusy: true},
-		"tool":   {AfterStandbyLimit: true, MaxPause: 30 * time.Second},
-	}
-}
-
 // For each result of a start, the test counts how often each scheduler's Restarter starts the job again if the result stays
 // the same. The pauses double from a second up to MaxPause, and the counts begin anew for the next day.
 func TestRestarterDecides(t *testing.T) {
+	// The settings of distlock's four schedulers, as in the comment of Restarter.
+	const noLimit, gocronRetries = -1, 3
+	newRestarters := func() map[string]*core.Restarter {
+		return map[string]*core.Restarter{
+			"loop":   {AfterLoss: true, AfterOutage: true, AfterMistake: true, MistakeRetries: noLimit, MaxPause: 32 * time.Second},
+			"robfig": {AfterLoss: true, AfterMistake: true},
+			"gocron": {AfterLoss: true, AfterOutage: true, AfterMistake: true, MistakeRetries: gocronRetries, AfterBusy: true},
+			"tool":   {AfterStandbyLimit: true, MaxPause: 30 * time.Second},
+		}
+	}
+
 	const always = 10            // The test stops counting here.
 	type restarts map[string]int // by scheduler; one that is left out never restarts
 	var (
@@ -31,7 +31,7 @@ func TestRestarterDecides(t *testing.T) {
 		afterOutage       = restarts{"loop": always, "gocron": always}
 		afterBusy         = restarts{"gocron": always}
 		afterStandbyLimit = restarts{"tool": always}
-		afterMistake      = restarts{"loop": always, "robfig": 1, "gocron": 1 + 3} // one restart, and MistakeRetries more
+		afterMistake      = restarts{"loop": always, "robfig": 1, "gocron": 1 + gocronRetries} // one restart, and MistakeRetries more
 	)
 	denied := &core.BackendError{Class: core.Denied, Err: errors.New("wrong password")}
 	closed := fmt.Errorf("%w: %w", core.ErrLost, core.ErrClosed)

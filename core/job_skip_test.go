@@ -23,6 +23,7 @@ func TestSkippedJobWaitsForItsNextDueTime(t *testing.T) {
 		grace       = time.Minute
 	)
 	for name, schedule := range map[string]core.Schedule{"due times": dueEvery(time.Hour), "periods": core.Every(time.Hour, nil)} {
+		// The backup is restored in the hour of the run, or three hours later.
 		for _, age := range []time.Duration{pastTheHour, 3*time.Hour + pastTheHour} {
 			t.Run(name+" after "+age.String(), func(t *testing.T) {
 				inFleet(t, func(t *testing.T, f *fleet) {
@@ -34,9 +35,9 @@ func TestSkippedJobWaitsForItsNextDueTime(t *testing.T) {
 					for range 2 {
 						expectNilError(t, core.NewJob(f.host("operator"), "report", nil, nil).Skip(t.Context()))
 						expectHealthy(t, job)
-						startAndStopLoop(t, job, fail)
+						startAndStopLoop(t, job, panicIfCalled)
 					}
-					expectError(t, job.Run(t.Context(), fail), core.ErrDone)
+					expectError(t, job.Run(t.Context(), panicIfCalled), core.ErrDone)
 					s := expectHealthy(t, job)
 					if s.State != core.JobSkipped || s.FailedRuns != 1 {
 						t.Errorf("the status is %+v, want skipped, with one failed run", s)
@@ -86,8 +87,8 @@ func TestSkipWaitsForARunAndKeepsItsSuccess(t *testing.T) {
 	})
 }
 
-// A loop usually repeats an interrupted run, but not one from before the job was retired. That holds for later loops too,
-// although the first loop ends the retirement.
+// A loop usually repeats an interrupted run, but not one from before Retire. Any start of a loop makes the job active
+// again, and still neither that loop nor a later one repeats the old run.
 func TestRetiredRunIsNotTakenOver(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		job := f.hourlyJobOn("a", core.JobOptions{})
@@ -96,7 +97,7 @@ func TestRetiredRunIsNotTakenOver(t *testing.T) {
 		for range 3 {
 			startAndStopLoop(t, job, succeed)
 		}
-		expectHistoryNewestFirst(t, job, "a interrupted")
+		expectHistoryNewestFirst(t, job, "a interrupted") // only the old run, of host a
 
 		// A run that is interrupted after the retirement is repeated as usual.
 		time.Sleep(time.Hour)

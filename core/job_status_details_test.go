@@ -18,12 +18,13 @@ func (e printedError) JobOutput() string { return string(e) }
 // time that the program has given as JobOptions.Since.
 func TestStatusHasTheOutputAndTheFirstTime(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		const failure = printedError("no such file")
+		const output = "no such file"
+		const failure = printedError(output) // Its JobOutput returns output, and its Error another text.
 		since := time.Now().Add(-time.Hour)
 		job := f.dailyJobOn("a", core.JobOptions{Since: since})
 		expectError(t, job.Run(t.Context(), func(context.Context) error { return failure }), failure)
-		if s := expectState(t, job, core.JobFailed); s.Output != string(failure) || !s.Since.Equal(since) {
-			t.Errorf("the status is %+v, want the output %q and Since %v", s, failure.JobOutput(), since)
+		if s := expectState(t, job, core.JobFailed); s.Output != output || !s.Since.Equal(since) {
+			t.Errorf("the status is %+v, want the output %q and Since %v", s, output, since)
 		}
 	})
 }

@@ -168,22 +168,25 @@ func TestJobLimitsAttempts(t *testing.T) {
 	})
 }
 
-// Neither a Job nor Once starts a function whose result cannot be stored. The login may not write either the
-// value of the job's own lock, or the run record, which only a Job has.
+// Neither a Job nor Once starts a function whose result cannot be stored. Both store what is done in the value of the
+// lock. A Job also stores a record of the run.
 func TestJobDoesNotStartWithoutWriteAccess(t *testing.T) {
-	const runRecords = "\x00distlock\x00run:" // the prefix of their internal locks
-	for _, denied := range []string{"report", runRecords} {
-		p := open(t, &memory.Options{Fault: func(_ context.Context, m memory.Message) error {
-			if m.Op == memory.OpWriteWord && strings.HasPrefix(m.Name, denied) {
+	denyingWritesTo := func(prefix string) *memory.Provider {
+		return open(t, &memory.Options{Fault: func(_ context.Context, m memory.Message) error {
+			if m.Op == memory.OpWriteWord && strings.HasPrefix(m.Name, prefix) {
 				return fs.ErrPermission
 			}
 			return nil
 		}})
-		expectError(t, core.NewJob(p, "report", core.Daily(time.UTC), nil).Run(t.Context(), panicIfCalled), fs.ErrPermission)
-		if denied == "report" {
-			expectError(t, core.Once(t.Context(), p.NewLock("report"), midnight, panicIfCalled), fs.ErrPermission)
-		}
 	}
+
+	p := denyingWritesTo("report")
+	expectError(t, core.NewJob(p, "report", core.Daily(time.UTC), nil).Run(t.Context(), panicIfCalled), fs.ErrPermission)
+	expectError(t, core.Once(t.Context(), p.NewLock("report"), midnight, panicIfCalled), fs.ErrPermission)
+
+	const runRecords = "\x00distlock\x00run:" // the prefix of their internal locks
+	p = denyingWritesTo(runRecords)
+	expectError(t, core.NewJob(p, "report", core.Daily(time.UTC), nil).Run(t.Context(), panicIfCalled), fs.ErrPermission)
 }
 
 // An outage before the function costs neither the run nor the job's only attempt. The test begins an outage
@@ -281,8 +284,8 @@ func TestJobForceKeepsLaterSlotsDone(t *testing.T) {
 	})
 }
 
-// Three hosts start a daily job in Berlin for five days, at times close to midnight. Every day must run once, on
-// that day. The last two cases cross the end of daylight saving time on 29 October 2000.
+// Three hosts start a daily job in Berlin for five days, with a start close to each midnight. Every day must run once,
+// on that day.
 func TestJobStartsNearTheEndOfAPeriod(t *testing.T) {
 	const (
 		hosts = 3
@@ -291,15 +294,17 @@ func TestJobStartsNearTheEndOfAPeriod(t *testing.T) {
 	)
 	berlin, _ := time.LoadLocation("Europe/Berlin")
 	for name, test := range map[string]struct {
-		first  string
-		every  time.Duration
-		jitter time.Duration // moves every second start
+		first  string        // the time of the first start
+		every  time.Duration // between starts
+		jitter time.Duration // is added to the second start, the fourth, and so on
 	}{
 		"two seconds early":       {first: "2000-10-20T00:00:00+02:00", every: day, jitter: -2 * time.Second},
 		"at 23:59 on three hosts": {first: "2000-10-20T23:59:00+02:00", every: day},
 		"at 23:59:50":             {first: "2000-10-20T23:59:50+02:00", every: day},
-		"by a daemon in UTC":      {first: "2000-10-28T00:30:00+02:00", every: day, jitter: time.Minute},
-		"every ten minutes":       {first: "2000-10-28T00:00:00+02:00", every: 10 * time.Minute},
+		// Daylight saving time ends on 29 October. A start every 24 hours then moves from 00:30 to 23:30.
+		"by a daemon in UTC": {first: "2000-10-28T00:30:00+02:00", every: day, jitter: time.Minute},
+		// On that day of 25 hours, none of the many starts may run the next day early.
+		"every ten minutes": {first: "2000-10-28T00:00:00+02:00", every: 10 * time.Minute},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var ran []int // the days of the year

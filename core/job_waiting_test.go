@@ -101,7 +101,7 @@ func TestASlowWallClockDoesNotProlongTheRetryDelay(t *testing.T) {
 // day is meant, so it only reports that this day is done.
 func TestRunSlotNeverWaitsForTheNextPeriod(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		slot := time.Now()
+		slot := time.Now() // Virtual time begins at midnight.
 		job := f.dailyJobOn("a", core.JobOptions{})
 		expectNilError(t, job.RunSlot(t.Context(), slot, succeed))
 		time.Sleep(24*time.Hour - time.Second)

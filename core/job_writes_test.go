@@ -191,7 +191,8 @@ func TestEndThatCannotBeRecordedIsReported(t *testing.T) {
 			ran.Store(true)
 			return nil
 		}))
-		notRecorded := f.expectNewEvents("started not_recorded succeeded")[1]
+		events := f.expectNewEvents("started not_recorded succeeded") // the types of the job's three events, in order
+		notRecorded := events[1]
 		expectError(t, notRecorded.Err, fs.ErrPermission)
 	})
 }

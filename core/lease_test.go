@@ -26,7 +26,8 @@ func TestTermsOfWrappedLocks(t *testing.T) {
 		"permits":   core.Permits(p.NewSemaphore("permits", 2), 2),
 		"limited":   core.Within(p.NewLock("limited"), time.Second),
 	} {
-		with := core.WithTerms(core.WithTerms(l, core.Terms{Lease: ownLease}), core.Terms{MaxHold: 2 * ownLease})
+		withLease := core.WithTerms(l, core.Terms{Lease: ownLease})
+		with := core.WithTerms(withLease, core.Terms{MaxHold: 2 * ownLease}) // This must keep the lease, and is too long to limit it.
 		if with.(core.Identified).Identity() != l.(core.Identified).Identity() {
 			t.Errorf("%s: with terms it is another object", name)
 		}
@@ -37,7 +38,7 @@ func TestTermsOfWrappedLocks(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-		st, err := p.Inspect(t.Context(), name)
+		st, err := p.Inspect(t.Context(), name) // Each lock is named after its case.
 		// The clock is real, so a part of the lease has passed. Half of it is still far more than the provider's.
 		if err != nil || len(st) != 1 || time.Until(st[0].Holders[0].Until) < ownLease/2 {
 			t.Errorf("%s: Inspect returned %+v, %v; want a holder with a lease of about %v", name, st, err, ownLease)
@@ -59,18 +60,17 @@ type (
 	plainSemaphore struct{ core.Semaphore }
 )
 
-// WithTerms returns no error, so a lock that cannot have a lease of its own reports that when it is acquired. Here the
-// provider has no leases, and the decorators (plainLock, plainSemaphore) lack the method WithTerms.
+// WithTerms returns no error, so a lock that cannot have a lease of its own reports that when it is acquired.
+// A semaphore stays a semaphore all the same.
 func TestUnsupportedTerms(t *testing.T) {
-	p, err := memory.New(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer p.Close()
+	noLeases := open(t, nil)
+	p := open(t, &memory.Options{Lease: time.Hour})
 	for name, l := range map[string]core.Lock{
-		"no leases":                        p.NewLock("a"),
+		// The provider has no leases.
+		"a lock":  noLeases.NewLock("a"),
+		"permits": core.Permits(noLeases.NewSemaphore("a", 2), 2),
+		// The provider has leases, but a user's decorator (plainLock, plainSemaphore) lacks the method WithTerms.
 		"a decorator":                      plainLock{p.NewLock("a")},
-		"permits":                          core.Permits(p.NewSemaphore("a", 2), 2),
 		"a limited decorator":              core.Within(plainLock{p.NewLock("a")}, time.Second),
 		"a decorated semaphore":            plainSemaphore{p.NewSemaphore("a", 2)},
 		"permits of a decorated semaphore": core.Permits(plainSemaphore{p.NewSemaphore("a", 2)}, 2),

@@ -20,19 +20,26 @@ func TestLogObserverLevels(t *testing.T) {
 		event core.Event
 		want  string // the level, and any text that must follow it
 	}{
+		// Routine, such as a wait for a holder, or a job that another host has done.
 		{event: core.Event{Type: core.EventAcquired}, want: "DEBUG"},
 		{event: core.Event{Type: core.EventReleased}, want: "DEBUG"},
 		{event: core.Event{Type: core.EventWaiting, Err: core.ErrNotAcquired}, want: "DEBUG"},
+		{event: core.Event{Type: core.EventJobSkipped, Err: core.ErrDone}, want: "DEBUG"},
+		{event: core.Event{Type: core.EventJobStarted}, want: "INFO"},
+
+		// Trouble with the backend: a wait for it, a release that was not confirmed, and the end of a problem.
 		{event: core.Event{Type: core.EventWaiting, Err: core.ErrUnavailable}, want: "WARN"},
 		{event: core.Event{Type: core.EventReleased, Err: context.Canceled}, want: "WARN"},
 		{event: core.Event{Type: core.EventRecovered}, want: "WARN"},
-		{event: core.Event{Type: core.EventJobStarted}, want: "INFO"},
-		{event: core.Event{Type: core.EventJobSkipped, Err: core.ErrDone}, want: "DEBUG"},
+
+		// A job is skipped for an unusual reason, which an operator should look at.
 		{event: core.Event{Type: core.EventJobSkipped, Err: errors.Join(core.ErrDone, core.ErrNotDue)}, want: "WARN"},
 		{event: core.Event{Type: core.EventJobSkipped, Err: errors.Join(core.ErrDone, core.ErrOtherCommand)}, want: "WARN"},
 		{event: core.Event{Type: core.EventJobSkipped, Err: errors.Join(core.ErrDone, core.ErrOvertaken)}, want: "WARN"},
-		{event: core.Event{Type: core.EventJobGivenUp}, want: "ERROR"},
 		{event: core.Event{Type: core.EventJobSkipped, Err: core.ErrNoAttemptsLeft}, want: "WARN"},
+
+		// Failed work, and a lost lock.
+		{event: core.Event{Type: core.EventJobGivenUp}, want: "ERROR"},
 		{
 			event: core.Event{Type: core.EventJobFailed, Slot: midnight, Attempt: 2},
 			want:  `ERROR msg="distlock: job_failed" backend="" slot=` + slotText + " attempt=2",

@@ -66,8 +66,8 @@ func (l *login) Observe(_ context.Context, e core.Event) {
 	}
 }
 
-// holdElsewhere takes the lock "a" by the other provider.
-func (l *login) holdElsewhere(t *testing.T) core.Handle {
+// holdLockAElsewhere takes the lock "a" by the other provider.
+func (l *login) holdLockAElsewhere(t *testing.T) core.Handle {
 	h, err := l.other.NewLock("a").Acquire(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -149,7 +149,7 @@ func TestMistakeEndsTheFirstContact(t *testing.T) {
 // worked before, so the call keeps trying, and succeeds once the permissions are back.
 func TestStandbyWaitsOutAMistake(t *testing.T) {
 	forEachCandidate(t, func(t *testing.T, l *login, run candidate) {
-		h := l.holdElsewhere(t)
+		h := l.holdLockAElsewhere(t)
 		result := inBackground(func() error { return run(t.Context(), l, noWork) })
 		l.denyAll()
 		h.Release(t.Context())
@@ -162,7 +162,7 @@ func TestStandbyWaitsOutAMistake(t *testing.T) {
 func TestStandbyThatNeverCouldWriteGivesUp(t *testing.T) {
 	forEachCandidate(t, func(t *testing.T, l *login, run candidate) {
 		l.deny(memory.OpWriteWord)
-		h := l.holdElsewhere(t)
+		h := l.holdLockAElsewhere(t)
 		result := inBackground(func() error { return run(t.Context(), l, panicIfCalled) })
 		h.Release(t.Context())
 		const limit = 5 * time.Second // for three retries, up to a second apart, with slack
@@ -176,7 +176,10 @@ func TestStandbyThatNeverCouldWriteGivesUp(t *testing.T) {
 // A leader loses its lock, and may no longer acquire it, or no longer write its name. It has led
 // before, so it keeps campaigning, and leads again once the permission is back.
 func TestFormerLeaderWaitsOutAMistake(t *testing.T) {
-	for _, op := range []memory.Op{memory.OpWait, memory.OpWriteWord} {
+	for _, op := range []memory.Op{
+		memory.OpWait,      // It may not acquire.
+		memory.OpWriteWord, // It may not write its name.
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			l := newLogin(t)
 			terms := 0
@@ -189,7 +192,7 @@ func TestFormerLeaderWaitsOutAMistake(t *testing.T) {
 					return nil
 				})
 			})
-			l.deny(memory.OpClaim, op)
+			l.deny(memory.OpClaim, op) // Acquires that do not wait are denied in both cases.
 			lose(t, l.other, "a")
 			l.expectSuccessAfterRepair(t, result)
 		})
@@ -206,7 +209,7 @@ func TestResultIsStoredAfterAMistake(t *testing.T) {
 				return nil
 			})
 		})
-		l.denyAll()
+		l.denyAll() // inBackground has returned when the function began to sleep.
 		time.Sleep(30 * time.Second)
 		l.allowAll()
 		if err := <-result; err != nil {
@@ -215,8 +218,9 @@ func TestResultIsStoredAfterAMistake(t *testing.T) {
 	})
 }
 
-// A call that has reached its backend before keeps trying when it is denied. The work under its lock does not
-// inherit that through the context: a denied acquire of another lock fails, instead of waiting until its deadline.
+// A missing permission (IsMistake) ends a call at once, unless the call's context says that it has reached its backend
+// before. The function of an Election, Once or a Job does not inherit that mark: if its own acquire of another lock is
+// denied, that acquire fails, instead of trying until its deadline.
 func TestWorkUnderTheLockMakesAFirstContact(t *testing.T) {
 	forEachCandidate(t, func(t *testing.T, l *login, run candidate) {
 		reachedBefore := driver.AsReturningStandby(t.Context())
@@ -241,7 +245,7 @@ func TestAcquireAllWaitsOutAMistakeOfABackendThatItHasReached(t *testing.T) {
 		var acquired core.Handle
 		// acquireBoth returns when a has become free, and the backend of b denies all requests.
 		acquireBoth := func(backendOfB *login) chan error {
-			h := l.holdElsewhere(t)
+			h := l.holdLockAElsewhere(t)
 			result := inBackground(func() (err error) {
 				acquired, err = core.AcquireAll(t.Context(), l.NewLock("a"), backendOfB.NewLock("b"))
 				return err
@@ -251,11 +255,13 @@ func TestAcquireAllWaitsOutAMistakeOfABackendThatItHasReached(t *testing.T) {
 			return result
 		}
 
-		if err := <-acquireBoth(newLogin(t)); !core.IsMistake(err) {
+		otherBackend := newLogin(t)
+		if err := <-acquireBoth(otherBackend); !core.IsMistake(err) {
 			t.Errorf("with another backend the call returned %v, want a mistake", err)
 		}
 
+		// Both locks are on the same backend.
 		l.expectSuccessAfterRepair(t, acquireBoth(l))
-		runtime.KeepAlive(acquired)
+		runtime.KeepAlive(acquired) // The release of a dropped handle would disturb the test.
 	})
 }

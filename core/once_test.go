@@ -158,7 +158,7 @@ func TestOnceRecordsWhatWasDone(t *testing.T) {
 // Once does not call its function if the slot is not valid, or if the lock cannot store which slot is done.
 func TestOnceRefuses(t *testing.T) {
 	p := open(t, nil)
-	storeValue(t, p, "other", "host:8080")
+	storeValue(t, p, "other", "host:8080")                    // Another program uses the value of this lock. Once must not overwrite it.
 	year10000 := time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC) // RFC 3339 has four digits for the year.
 	reader := core.Reader(p.NewRWLock("a"))
 	for name, test := range map[string]struct {
@@ -168,9 +168,9 @@ func TestOnceRefuses(t *testing.T) {
 	}{
 		"no slot":         {lock: p.NewLock("a"), want: core.ErrInvalid},
 		"a slot too late": {lock: p.NewLock("a"), slot: year10000, want: core.ErrInvalid},
-		"another value":   {lock: p.NewLock("other"), slot: midnight, want: core.ErrInvalid},
+		"a foreign value": {lock: p.NewLock("other"), slot: midnight, want: core.ErrInvalid},
 		"no name":         {lock: p.NewLock(""), slot: midnight, want: core.ErrInvalid},
-		// These have no value.
+		// Once stores the slot in the value of the lock. Only an exclusive lock has one, and a wrapper without Unwrap hides it.
 		"a semaphore":       {lock: p.NewSemaphore("a", 1), slot: midnight, want: errors.ErrUnsupported},
 		"an opaque wrapper": {lock: struct{ core.Lock }{p.NewLock("a")}, slot: midnight, want: errors.ErrUnsupported},
 		"a limited reader":  {lock: core.Within(reader, time.Second), slot: midnight, want: errors.ErrUnsupported},

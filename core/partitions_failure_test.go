@@ -78,10 +78,11 @@ func TestPartitionsAreEvenSoonAfterAnOutageOfTheirWork(t *testing.T) {
 // partitions from running. It may try one now and then, so on average all but one must run.
 func TestPartitionsLeaveAReplicaThatStaysBrokenAfterAnOutage(t *testing.T) {
 	const healthyReplicas, partitions = 2, 12
+	const outage = 70 * time.Second  // long enough for each partition to fail several times
 	const recovery = 3 * time.Minute // A failing partition pauses for up to a minute, and may have to move more than once.
-	const samples = 200
+	const samples = 200              // of the number of running partitions, one a second
 	simulateService(t, withLeases, func(t *testing.T, s *service) {
-		repaired := time.Now().Add(70 * time.Second)
+		repaired := time.Now().Add(outage)
 		s.join(partitionNames(partitions), func(context.Context, string) error { return errMail }) // the broken replica
 		s.startReplicas(healthyReplicas, partitionNames(partitions), func(ctx context.Context, partition string) error {
 			if time.Now().Before(repaired) {

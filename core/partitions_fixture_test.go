@@ -247,8 +247,8 @@ func (s *service) takeStarts() int {
 	return n
 }
 
-// expectNewStarts waits for late moves, and then checks how many functions have started since the last check.
-func (s *service) expectNewStarts(want int) {
+// expectStartsSinceLastCheck waits for late moves, and then checks how many functions have started since the last check.
+func (s *service) expectStartsSinceLastCheck(want int) {
 	s.t.Helper()
 	time.Sleep(30*time.Second + rand.N(5*time.Second))
 	if got := s.takeStarts(); got != want {

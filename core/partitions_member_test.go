@@ -26,24 +26,24 @@ import (
 func TestAPartitionGroupReportsItsCountsAndLeavesNothing(t *testing.T) {
 	spyOnGroup(t, func(t *testing.T, g *spiedGroup) {
 		// The counts are reported before and after the partitions start. A healthy group reads no counts of failures.
-		m := g.joinWithPartitions(2, workUntilStopped)
-		g.expectRecorded(1, "group_changed lock g: listed=2 running=0 failing=0")
-		g.expectRecorded(1, "group_changed lock g: listed=2 running=2 failing=0")
-		g.expectRecorded(0, "read failures")
+		m := g.joinAndRecordStartUp(partitionNames(2), workUntilStopped)
+		g.expectRecorded(1, "event group_changed for group g: listed=2 running=0 failing=0")
+		g.expectRecorded(1, "event group_changed for group g: listed=2 running=2 failing=0")
+		g.expectRecorded(0, "request to read the failures of a partition")
 		g.expectMembers("active, holds 2")
 
 		// At rest, the roster is read once a second.
 		const seconds = 10
 		g.recordFor(seconds * time.Second)
-		g.expectRecorded(seconds, "read roster")
-		g.expectRecorded(0, "group_changed")
-		g.expectRecorded(0, "write")
+		g.expectRecorded(seconds, "request to read the roster")
+		g.expectRecorded(0, "event group_changed")
+		g.expectRecorded(0, "write") // of anything
 
 		// The member leaves, and releases the lock that shows it to be alive.
 		g.recordAfter(m.leave, time.Millisecond)
-		g.expectRecorded(1, "group_left lock g")
-		g.expectRecorded(1, "release member")
-		g.expectRecorded(0, "degraded")
+		g.expectRecorded(1, "event group_left for group g")
+		g.expectRecorded(1, "request to release the lock of member")
+		g.expectRecorded(0, "event degraded")
 		g.expectMembers() // none
 		expectError(t, <-m.result, context.Canceled)
 	})
@@ -66,16 +66,16 @@ func TestARemovedPartitionIsStoppedAndOfferedAtOnce(t *testing.T) {
 	const partitions = 3
 	const atOnce = 100 * time.Millisecond // far less than the second between a member's regular rounds
 	spyOnGroup(t, func(t *testing.T, g *spiedGroup) {
-		m := g.joinWithPartitions(partitions, func(ctx context.Context, partition string) error {
+		m := g.joinAndRecordStartUp(partitionNames(partitions), func(ctx context.Context, partition string) error {
 			<-ctx.Done()
 			return map[string]error{"p0": nil, "p1": ctx.Err(), "p2": context.Cause(ctx)}[partition]
 		})
 		g.recordAfter(func() { expectError(t, m.SetPartitions(nil), nil) }, atOnce)
-		g.expectRecorded(partitions, "release g/") // The locks of the partitions are g/p0, g/p1 and g/p2.
-		if r := g.roster(); r.Current.Last == 0 {  // Offers are numbered from 1.
+		g.expectRecorded(partitions, "request to release partition")
+		if r := g.roster(); r.Current.Last == 0 { // Offers are numbered from 1.
 			t.Error("nothing was offered")
 		}
-		g.expectRecorded(0, "degraded") // the event of a failure
+		g.expectRecorded(0, "event degraded") // the event of a failure
 	})
 }
 
@@ -85,12 +85,12 @@ func TestAPartitionThatDoesNotStopIsReported(t *testing.T) {
 	const reportAfter = time.Minute // as documented at PartitionCounts.Failing
 	const slack = 10 * time.Second  // The member looks only every few seconds.
 	spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
-		m := g.joinWithPartitions(1, func(context.Context, string) error {
+		m := g.joinAndRecordStartUp(partitionNames(1), func(context.Context, string) error {
 			time.Sleep(2 * reportAfter)
 			return nil
 		})
 		g.recordAfter(m.leave, reportAfter+slack)
-		g.expectRecorded(1, "degraded lock g/p0: a partition is still running")
+		g.expectRecorded(1, "event degraded for group g, partition p0: a partition is still running")
 		g.expectRecorded(1, "listed=1 running=0 failing=1")
 		g.expectMembers("standby, holds 1")
 	})
@@ -101,12 +101,12 @@ func TestAPartitionThatDoesNotStopIsReported(t *testing.T) {
 func TestALostPartitionIsOfferedWhileItsFunctionHangs(t *testing.T) {
 	const atOnce = 100 * time.Millisecond
 	spyOnGroup(t, func(t *testing.T, g *spiedGroup) {
-		g.joinWithPartitions(1, func(context.Context, string) error {
+		g.joinAndRecordStartUp(partitionNames(1), func(context.Context, string) error {
 			time.Sleep(10 * time.Second) // The function ignores its context.
 			return nil
 		})
 		g.recordAfter(func() { lose(t, g.provider, "g/p0") }, atOnce)
-		g.expectRecorded(1, "write roster")
+		g.expectRecorded(1, "request to write the roster")
 	})
 }
 
@@ -116,7 +116,7 @@ func TestAPanicInAPartitionEndsTheProcess(t *testing.T) {
 	const inChild = "DISTLOCK_TEST_PANICKING_MEMBER"
 	if os.Getenv(inChild) != "" {
 		spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
-			g.joinWithPartitions(1, func(context.Context, string) error { panic("bad row") })
+			g.joinAndRecordStartUp(partitionNames(1), func(context.Context, string) error { panic("bad row") })
 		})
 		return
 	}
@@ -139,20 +139,20 @@ func TestAPanicInAPartitionIsRecordedBeforeTheProcessEnds(t *testing.T) {
 	const slack = 20 * time.Second // the part of the pause that may pass while one member ends and the next joins
 	spyOnGroup(t, func(t *testing.T, g *spiedGroup) {
 		// The panic releases the lock on its way up. The process "dies" there: no later request gets through.
-		g.on("released lock g/p0", func(context.Context) error {
+		g.on("event released for group g, partition p0", func(context.Context) error {
 			g.failRequests("", errNetwork) // all of them
 			runtime.Goexit()               // This ends the panic, in place of the process.
 			return nil
 		})
-		m := g.joinWithPartitions(1, func(context.Context, string) error { panic("bad row") })
-		g.expectRecorded(1, "degraded lock g/p0: a partition has failed, and runs again after a pause: panic: bad row")
+		m := g.joinAndRecordStartUp(partitionNames(1), func(context.Context, string) error { panic("bad row") })
+		g.expectRecorded(1, "event degraded for group g, partition p0: a partition has failed, and runs again after a pause: panic: bad row")
 		m.leave()
 		<-m.result
 
 		// The next member waits for the rest of the pause.
 		g.repair()
 		called := make(chan struct{}, 1)
-		g.joinWithPartitions(1, func(ctx context.Context, partition string) error {
+		g.joinAndRecordStartUp(partitionNames(1), func(ctx context.Context, partition string) error {
 			called <- struct{}{}
 			return workUntilStopped(ctx, partition)
 		})
@@ -167,20 +167,17 @@ func TestAPanicInAPartitionIsRecordedBeforeTheProcessEnds(t *testing.T) {
 // A defective replica panics in all of its three partitions. Only the first panic is stored as a failure, so that the
 // replica does not pause them all. If the functions panic because they are told to stop, none is stored.
 func TestOnlyTheFirstPanicOfAWorkingPartitionIsRecorded(t *testing.T) {
-	const worksFor = 2 * time.Second // The functions have worked for one second when joinWithPartitions returns.
+	const worksFor = 2 * time.Second // The functions have worked for one second when the start-up ends.
 	for _, test := range []struct {
-		leaveAfter time.Duration
-		wantStored int
+		leaveAfter time.Duration // from the end of the start-up
+		wantStored int           // failures
 	}{
 		{leaveAfter: time.Millisecond, wantStored: 0}, // The functions panic while they stop.
 		{leaveAfter: worksFor, wantStored: 1},         // They have panicked by then.
 	} {
 		spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
-			g.on("released lock g/", func(context.Context) error {
-				runtime.Goexit() // This ends the panic, in place of the process.
-				return nil
-			})
-			m := g.joinWithPartitions(3, func(ctx context.Context, _ string) error {
+			g.surviveThePanics()
+			m := g.joinAndRecordStartUp(partitionNames(3), func(ctx context.Context, _ string) error {
 				select {
 				case <-ctx.Done():
 				case <-time.After(worksFor):
@@ -189,7 +186,7 @@ func TestOnlyTheFirstPanicOfAWorkingPartitionIsRecorded(t *testing.T) {
 			})
 			time.AfterFunc(test.leaveAfter, m.leave)
 			g.recordFor(worksFor + time.Second)
-			g.expectRecorded(test.wantStored, "write failures")
+			g.expectRecorded(test.wantStored, "request to write the failures of a partition")
 		})
 	}
 }
@@ -197,19 +194,16 @@ func TestOnlyTheFirstPanicOfAWorkingPartitionIsRecorded(t *testing.T) {
 // A member is told to leave while a slow observer is still being told of a panic. The member must nevertheless note the
 // failure in the roster, the group's stored state, so that the others pause the partition.
 func TestAPartitionGroupRecordsAPanicEvenIfItLeavesMeanwhile(t *testing.T) {
-	const observerTakes = 2 * time.Second // joinWithPartitions returns one second after the panic.
+	const observerTakes = 2 * time.Second // The start-up ends one second after the panic.
 	spyOnGroup(t, func(t *testing.T, g *spiedGroup) {
-		g.on("degraded", func(context.Context) error {
+		g.on("event degraded", func(context.Context) error { // the observer, when it is told of the panic
 			time.Sleep(observerTakes)
-			g.on("released lock g/", func(context.Context) error {
-				runtime.Goexit() // This ends the panic, in place of the process.
-				return nil
-			})
+			g.surviveThePanics()
 			return nil
 		})
-		m := g.joinWithPartitions(1, func(context.Context, string) error { panic("bad row") })
+		m := g.joinAndRecordStartUp(partitionNames(1), func(context.Context, string) error { panic("bad row") })
 		g.recordAfter(m.leave, observerTakes)
-		if g.roster().FailingAt == 0 {
+		if g.roster().FailingAt == 0 { // the time of the last lasting failure, such as a panic
 			t.Error("the roster does not show the panic")
 		}
 	})
@@ -219,18 +213,18 @@ func TestAPartitionGroupRecordsAPanicEvenIfItLeavesMeanwhile(t *testing.T) {
 // lock during the first pause, so that the partition does not move, and then acquires it anew.
 func TestAFailedPartitionEndsItsContextAndPausesUnderItsLock(t *testing.T) {
 	const firstPause = time.Second            // as documented at PartitionGroup.Run
-	const failsAfter = 500 * time.Millisecond // joinWithPartitions returns a second after the call, so during the pause.
+	const failsAfter = 500 * time.Millisecond // The start-up ends a second after the call, so during the pause.
 	spyOnGroup(t, func(t *testing.T, g *spiedGroup) {
 		contexts := make(chan context.Context, 10)
-		g.joinWithPartitions(1, func(ctx context.Context, _ string) error {
+		g.joinAndRecordStartUp(partitionNames(1), func(ctx context.Context, _ string) error {
 			time.Sleep(failsAfter)
 			contexts <- ctx
 			return errMail
 		})
 		expectError(t, (<-contexts).Err(), context.Canceled)
-		g.expectRecorded(0, "release g/p0")
+		g.expectRecorded(0, "request to release partition p0")
 		g.recordFor(firstPause)
-		g.expectRecorded(1, "acquired lock g/p0")
+		g.expectRecorded(1, "event acquired for group g, partition p0")
 	})
 }
 
@@ -241,16 +235,17 @@ func TestAMemberReportsThatItLeavesItsPartitionsToOthers(t *testing.T) {
 	const untilGivingUp = 10 * time.Second // at most: the member gets a partition, and fails three times
 	const givesUpFor = 15 * time.Second    // the first time; see firstAside in package balance
 	spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
-		g.joinWithPartitions(partitions, workUntilStopped)
-		g.joinWithPartitions(partitions, func(context.Context, string) error { return errMail })
+		g.joinAndRecordStartUp(partitionNames(partitions), workUntilStopped)
+		g.joinAndRecordStartUp(partitionNames(partitions), func(context.Context, string) error { return errMail })
 
-		// After givesUpFor the member has given up its share, and cannot have taken it again yet.
+		// The second member gives up between 0 and untilGivingUp, and takes its share again givesUpFor later.
+		// So at givesUpFor it is certain to be without a share, and untilGivingUp later it has taken it again.
 		g.recordFor(givesUpFor)
-		g.expectRecorded(1, "degraded lock g: this member leaves its share")
+		g.expectRecorded(1, "event degraded for group g: this member leaves its share")
 		g.expectMembers("active, holds 2", "standby, holds 0")
 
 		g.recordFor(untilGivingUp)
-		g.expectRecorded(1, "recovered lock g")
+		g.expectRecorded(1, "event recovered for group g")
 	})
 }
 
@@ -259,30 +254,30 @@ func TestAMemberReportsThatItLeavesItsPartitionsToOthers(t *testing.T) {
 func TestTriesOfPartitionsThatHangAreReported(t *testing.T) {
 	const tryTimeout = 5 * time.Second // a member's limit for one request
 	spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
-		g.on("try g/", func(ctx context.Context) error {
+		g.on("request to acquire partition", func(ctx context.Context) error {
 			<-ctx.Done()
 			return ctx.Err()
 		})
-		g.joinWithPartitions(1, workUntilStopped)
+		g.joinAndRecordStartUp(partitionNames(1), workUntilStopped)
 		g.recordFor(6 * tryTimeout) // Several tries time out, but a problem is reported only once a minute.
 		g.expectRecorded(1, "a partition group cannot acquire partitions: ")
 		g.expectRecorded(1, "no reply within "+tryTimeout.String())
 
 		g.recordAfter(g.repair, 2*tryTimeout)
-		g.expectRecorded(1, "recovered lock g")
+		g.expectRecorded(1, "event recovered for group g")
 	})
 }
 
 // A member is told to leave while a slow try for a partition's lock is under way. It waits for the reply, and does not
 // start the partition. It then knows that it holds nothing, so it leaves no entry in the list of members.
 func TestAMemberThatLeavesDuringATryOfAPartitionIsUnlisted(t *testing.T) {
-	const tryTakes = 2 * time.Second // joinWithPartitions returns one second after the try has begun.
+	const tryTakes = 2 * time.Second // The start-up ends one second after the try has begun.
 	spyOnGroup(t, func(t *testing.T, g *spiedGroup) {
-		g.on("try g/", func(ctx context.Context) error {
+		g.on("request to acquire partition", func(ctx context.Context) error {
 			time.Sleep(tryTakes)
 			return ctx.Err()
 		})
-		m := g.joinWithPartitions(1, func(context.Context, string) error {
+		m := g.joinAndRecordStartUp(partitionNames(1), func(context.Context, string) error {
 			t.Error("the function is called")
 			return nil
 		})
@@ -295,29 +290,32 @@ func TestAMemberThatLeavesDuringATryOfAPartitionIsUnlisted(t *testing.T) {
 // gone, like one that has crashed, so that the others keep looking after that partition.
 func TestAMemberStaysListedIfAPartitionMayStillBeHeld(t *testing.T) {
 	spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
-		m := g.joinWithPartitions(1, workUntilStopped)
-		g.failRequests("release g/", errNetwork)
+		m := g.joinAndRecordStartUp(partitionNames(1), workUntilStopped)
+		g.failRequests("request to release partition", errNetwork)
 		g.recordAfter(m.leave, 20*time.Second) // ample time for the release to fail, and for Run to return
 		g.expectMembers("gone, holds 1")
 	})
 }
 
 // A member gets four partitions, and runs out of file descriptors at the fifth, as it can with lock files. It reports
-// that, and releases a quarter of what it holds, so that it can still make the group's own requests.
+// that, and releases a quarter of what it holds, so that it can still make the group's own requests. It then takes no
+// partition for a minute, far longer than this test, so both happen only once.
 func TestAMemberWithoutOpenFilesGivesUpPartitions(t *testing.T) {
+	const held = 4
+	partitions := partitionNames(held + 1)
 	spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
-		g.failRequests("try g/p4", syscall.EMFILE)
-		g.joinWithPartitions(5, workUntilStopped)
-		g.expectRecorded(1, "degraded lock g: a partition group cannot acquire partitions")
-		g.expectRecorded(1, "released lock g/") // one of four
+		g.failRequests("request to acquire partition "+partitions[held], syscall.EMFILE)
+		g.joinAndRecordStartUp(partitions, workUntilStopped)
+		g.expectRecorded(1, "event degraded for group g: a partition group cannot acquire partitions")
+		g.expectRecorded(held/4, "event released for group g, partition")
 	})
 }
 
 // If the backend does not allow the name of a partition's lock, no retry can help, so Run returns ErrInvalid.
 func TestAnInvalidPartitionEndsRun(t *testing.T) {
 	spyOnGroup(t, func(t *testing.T, g *spiedGroup) {
-		g.failRequests("try g/", &core.BackendError{Class: core.Misconfigured, Err: core.ErrInvalid})
-		m := g.joinWithPartitions(1, workUntilStopped)
+		g.failRequests("request to acquire partition", &core.BackendError{Class: core.Misconfigured, Err: core.ErrInvalid})
+		m := g.joinAndRecordStartUp(partitionNames(1), workUntilStopped)
 		m.leave() // If Run were still running, it would now return Canceled.
 		expectError(t, <-m.result, core.ErrInvalid)
 	})
@@ -327,11 +325,11 @@ func TestAnInvalidPartitionEndsRun(t *testing.T) {
 // Members. A member that has already joined keeps running.
 func TestADamagedRosterEndsAPartitionGroupOnlyAtFirst(t *testing.T) {
 	spyOnGroup(t, func(t *testing.T, g *spiedGroup) {
-		m := g.joinWithPartitions(1, workUntilStopped)
+		m := g.joinAndRecordStartUp(partitionNames(1), workUntilStopped)
 		g.setRoster("g2 ") // no valid encoding
 
 		// Run returns Canceled after leave only if it was still running.
-		late := g.joinWithPartitions(1, workUntilStopped)
+		late := g.joinAndRecordStartUp(partitionNames(1), workUntilStopped)
 		late.leave()
 		expectError(t, <-late.result, core.ErrInvalid)
 		_, err := m.Members(t.Context())
@@ -345,9 +343,9 @@ func TestADamagedRosterEndsAPartitionGroupOnlyAtFirst(t *testing.T) {
 // Closing the provider does end it.
 func TestOnlyAClosedProviderEndsAPartitionGroupThatHasJoined(t *testing.T) {
 	spyOnGroup(t, func(t *testing.T, g *spiedGroup) {
-		m := g.joinWithPartitions(1, workUntilStopped)
+		m := g.joinAndRecordStartUp(partitionNames(1), workUntilStopped)
 		for _, cause := range []error{core.ErrInvalid, errors.ErrUnsupported, errMail} {
-			g.failRequests("read roster", &core.BackendError{Class: core.Misconfigured, Err: cause})
+			g.failRequests("request to read the roster", &core.BackendError{Class: core.Misconfigured, Err: cause})
 			g.recordFor(10 * time.Second) // The member reads once a second.
 		}
 		g.recordAfter(func() { g.provider.Close() }, 2*time.Second)
@@ -361,8 +359,8 @@ func TestOnlyAClosedProviderEndsAPartitionGroupThatHasJoined(t *testing.T) {
 func TestAPartitionGroupWaitsForABackendThatIsDownAtFirst(t *testing.T) {
 	const outage, patience = 10 * time.Second, 10 * time.Second
 	spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
-		g.failRequests("read roster", errNetwork)
-		g.joinWithPartitions(1, workUntilStopped)
+		g.failRequests("request to read the roster", errNetwork)
+		g.joinAndRecordStartUp(partitionNames(1), workUntilStopped)
 		g.recordFor(outage)
 		g.recordAfter(g.repair, patience)
 		g.expectMembers("active, holds 1")
@@ -374,7 +372,7 @@ func TestAPartitionGroupWaitsForABackendThatIsDownAtFirst(t *testing.T) {
 func TestAPartitionGroupOutlastsABusyRoster(t *testing.T) {
 	const reportAfter = 5 * time.Second // of failed writes
 	spyOnGroup(t, func(t *testing.T, g *spiedGroup) {
-		m := g.joinWithPartitions(2, workUntilStopped)
+		m := g.joinAndRecordStartUp(partitionNames(2), workUntilStopped)
 
 		// The member drops p1 from its list. Its offer of p1 to the others has to wait for the roster.
 		h := g.holdRoster()
@@ -398,6 +396,7 @@ func TestAPartitionGroupOutlastsABusyRoster(t *testing.T) {
 // roster.
 func TestANewMemberOfAPartitionGroupFindsTheDeadAtOnce(t *testing.T) {
 	const partitions = 3
+	const deadID, otherDeadID = 100, 101
 	const readTakes = 100 * time.Millisecond
 	// The member waits 1.5 s for others to join, and its slow reads bring that to 2 s, give or take 50 ms. If it found
 	// the dead only at its next regular check, at 2 s, two more reads would follow.
@@ -405,17 +404,17 @@ func TestANewMemberOfAPartitionGroupFindsTheDeadAtOnce(t *testing.T) {
 	spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
 		var r roster.Roster
 		const anyList, isNewList = 0, true
-		r.Activate(100, anyList, isNewList) // the IDs of the dead
-		r.Activate(101, anyList, isNewList)
+		r.Activate(deadID, anyList, isNewList)
+		r.Activate(otherDeadID, anyList, isNewList)
 		g.setRoster(roster.Encode(r))
 		g.expectMembers("gone, holds 0", "gone, holds 0")
 
-		g.delayRequests("read roster", readTakes)
-		g.joinWithPartitions(partitions, g.mustStartWithin(startLimit))
-		g.expectRecorded(partitions, "acquired lock g/")
-		// It checks a dead member once: it gets and releases that member's lock, and reads what that member held.
-		g.expectRecorded(1, "release member:100")
-		g.expectRecorded(1, "read member:100")
+		g.delayRequests("request to read the roster", readTakes)
+		g.joinAndRecordStartUp(partitionNames(partitions), g.mustStartWithin(startLimit))
+		g.expectRecorded(partitions, "event acquired for group g, partition")
+		// It checks a dead member once: it gets and releases that member's lock, and reads its value, which says what the member held.
+		g.expectRecorded(1, fmt.Sprint("request to release the lock of member ", deadID))
+		g.expectRecorded(1, fmt.Sprint("request to read the lock of member ", deadID))
 
 		g.recordFor(10 * time.Second) // The dead stay listed for a few seconds, until their holds must have ended.
 		g.expectMembers("active, holds 3")
@@ -426,13 +425,16 @@ func TestANewMemberOfAPartitionGroupFindsTheDeadAtOnce(t *testing.T) {
 // member joins again under a new ID, and keeps its partitions.
 func TestAMemberOfAPartitionGroupReplacesItsLostID(t *testing.T) {
 	spyOnGroup(t, func(t *testing.T, g *spiedGroup) {
-		g.joinWithPartitions(2, workUntilStopped)
+		g.joinAndRecordStartUp(partitionNames(2), workUntilStopped)
 		r := g.roster()
-		name := memberLockName(slices.Collect(r.Active.All())[0])
+		onlyID := slices.Collect(r.Active.All())[0]
+		name := memberLockName(onlyID)
 		lose(t, g.provider, name)
 		g.hold(name)
-		g.recordFor(2 * time.Second)                        // The member checks its ID once a second.
-		g.expectMembers("active, holds 2", "gone, holds 2") // the new ID and the old one
+		g.recordFor(2 * time.Second) // The member checks its ID once a second.
+
+		// The new ID is active. The old one is still listed, with the partitions that it had when it was last heard of.
+		g.expectMembers("active, holds 2", "gone, holds 2")
 	})
 }
 
@@ -443,10 +445,14 @@ func TestAPartitionBeyondTheShareIsFirstGivenBack(t *testing.T) {
 	const recheck = 2 * time.Second // between a member's two looks at a free partition
 	spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
 		g.addIdlePeers(1)
-		g.delayRequests("release g/", 300*time.Millisecond) // a slow backend
-		g.joinWithPartitions(2, workUntilStopped)
+		g.delayRequests("request to release partition", 300*time.Millisecond) // The time until the second look counts from the end of this.
+		g.joinAndRecordStartUp(partitionNames(2), workUntilStopped)
+
+		// The first look.
 		g.recordFor(recheck)
-		g.expectRecorded(1, "released lock g/")
+		g.expectRecorded(1, "event released for group g, partition")
+
+		// The second look.
 		g.recordFor(recheck)
 		g.expectRecorded(1, "listed=2 running=2 failing=0")
 	})
@@ -457,28 +463,31 @@ func TestAPartitionBeyondTheShareIsFirstGivenBack(t *testing.T) {
 func TestAMemberOfAPartitionGroupWatchesTwoSessions(t *testing.T) {
 	const round = 2 * time.Second // between a member's checks
 	const peers, wantChecked = 3, 2
-	spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
+	spyOnGroup(t, func(_ *testing.T, g *spiedGroup) { // Its backend has no leases.
 		g.addIdlePeers(peers)
-		g.joinWithPartitions(0, workUntilStopped)
+		g.joinAndRecordStartUp(nil, workUntilStopped) // It needs no partitions for that.
 		g.recordFor(round)
-		g.expectRecorded(wantChecked, "try member")
+		g.expectRecorded(wantChecked, "request to acquire the lock of member")
 	})
 }
 
 // A member acts on what it has read in the roster, the stored list of members, without waiting for its own slow writes.
 func TestSlowWritesOfTheRosterHardlyDelayPartitions(t *testing.T) {
+	const partitions = 2
 	spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
 		// A new member waits 1.5 s for others to join. Slow writes must not add more than half a second.
-		g.delayRequests("write roster", 100*time.Millisecond)
-		m := g.joinWithPartitions(2, g.mustStartWithin(2*time.Second))
+		g.delayRequests("request to write the roster", 100*time.Millisecond)
+		m := g.joinAndRecordStartUp(partitionNames(partitions), g.mustStartWithin(2*time.Second))
 
-		// A peer asks for partitions. The member reads that within a second, and releases one of its two, during its own write.
-		g.delayRequests("write roster", 2*time.Second)
-		g.setRoster("") // The member must add itself again.
-		const peerWants, peerID = 3, 100
-		g.addPeers(peerWants, peerID)
+		// A peer asks for a partition. The member reads that within a second, and releases one, during its own slow write.
+		g.delayRequests("request to write the roster", 2*time.Second)
+		g.setRoster("") // The member must add itself again, which causes that write.
+		// The roster has the sum of what members have asked for. The member has seen its own request, so this is one more.
+		const askedInAll = partitions + 1
+		const peerID = 100
+		g.addPeers(askedInAll, peerID)
 		g.recordFor(time.Second)
-		g.expectRecorded(1, "release g/")
+		g.expectRecorded(1, "request to release partition")
 		m.leave()
 	})
 }
@@ -486,12 +495,15 @@ func TestSlowWritesOfTheRosterHardlyDelayPartitions(t *testing.T) {
 // A member that is told to leave waits for its requests that are under way, even if they ignore their context. Until
 // then it does not report that it has left.
 func TestAPartitionGroupLeavesNoRequestBehind(t *testing.T) {
+	const period = time.Second
+	const readTakes = startUpTime + period*3/2 // The first read ends in the second period after the start-up.
 	spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
-		const observed = time.Second
-		g.delayRequests("read roster", joinTime+observed*3/2) // The first read outlasts the join and the observed time.
-		m := g.joinWithPartitions(0, workUntilStopped)
-		g.recordAfter(m.leave, observed)
-		g.expectRecorded(0, "group_left")
+		g.delayRequests("request to read the roster", readTakes)
+		m := g.joinAndRecordStartUp(nil, workUntilStopped)
+		g.recordAfter(m.leave, period)
+		g.expectRecorded(0, "event group_left")
+		g.recordFor(period)
+		g.expectRecorded(1, "event group_left")
 	})
 }
 

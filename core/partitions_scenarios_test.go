@@ -18,6 +18,7 @@ func TestSimulatedWorkDoneWhilePartitionsFail(t *testing.T) {
 	const s = time.Second
 	const all = scenarioMembers
 	// A phase lasts for length, by default 15 minutes. broken is the number of members whose calls fail, after hang.
+	// Every second such call of a partition fails after otherHang instead, if that is set.
 	// The partitions in bad fail on every member. With worksFor, healthy calls fail too, after that time.
 	outage := phase{length: 5 * time.Minute, broken: all}
 	slowOutage := phase{length: 5 * time.Minute, broken: all, hang: 60 * s}

@@ -1,10 +1,12 @@
 package core_test
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -17,9 +19,9 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
-// A spiedGroup is the group "g" on one provider, in virtual time. It records a line for each request, such as "try
-// g/p0", "release member:7" or "read roster", and for each event, such as "degraded lock g: …". The roster is the
-// stored list of members.
+// A spiedGroup is the group "g" on one provider, in virtual time. It records a line for each request, such as "request
+// to acquire partition p0" or "request to read the roster", and for each event, such as "event degraded for group g: …".
+// The roster is the stored list of members.
 type spiedGroup struct {
 	t        *testing.T
 	provider *memory.Provider // of the members
@@ -39,11 +41,22 @@ func spyOnGroup(t *testing.T, test func(t *testing.T, g *spiedGroup)) {
 			if m.Reply {
 				return nil
 			}
-			verb := map[memory.Op]string{memory.OpClaim: "try", memory.OpRelease: "release", memory.OpReadWord: "read", memory.OpWriteWord: "write"}[m.Op]
-			return g.note(ctx, verb+" "+strings.NewReplacer(internalPrefix+"group", "roster", internalPrefix, "", groupKey(), "").Replace(m.Name))
+			return g.note(ctx, describeRequest(m))
 		}})
 		test(t, g)
 	})
+}
+
+// describeRequest returns the line that is recorded for a request.
+func describeRequest(m memory.Message) string {
+	verbs := map[memory.Op]string{memory.OpClaim: "acquire", memory.OpRelease: "release", memory.OpReadWord: "read", memory.OpWriteWord: "write"}
+	lockNames := strings.NewReplacer(
+		internalPrefix+"group"+groupKey(), "the roster",
+		internalPrefix+"member"+groupKey()+":", "the lock of member ",
+		internalPrefix+"failures", "the failures of a partition",
+		"g/", "partition ",
+	)
+	return fmt.Sprintf("request to %s %s", cmp.Or(verbs[m.Op], string(m.Op)), lockNames.Replace(m.Name))
 }
 
 const internalPrefix = "\x00distlock\x00"
@@ -56,7 +69,8 @@ func (g *spiedGroup) Observe(ctx context.Context, e core.Event) {
 	if e.Type == core.EventGroupChanged {
 		detail = fmt.Sprintf("listed=%d running=%d failing=%d", e.Partitions.Listed, e.Partitions.Running, e.Partitions.Failing)
 	}
-	_ = g.note(ctx, fmt.Sprintf("%s %s %s: %v", e.Type, e.Kind, e.Name, detail))
+	subject := strings.NewReplacer("lock g/", "group g, partition ", "lock g", "group g").Replace(fmt.Sprintf("%s %s", e.Kind, e.Name))
+	_ = g.note(ctx, fmt.Sprintf("event %s for %s: %v", e.Type, subject, detail))
 }
 
 // note records a line, and passes it to the function of on.
@@ -86,6 +100,15 @@ func (g *spiedGroup) on(prefix string, f func(ctx context.Context) error) {
 // failRequests makes the requests with that prefix fail, until repair.
 func (g *spiedGroup) failRequests(prefix string, err error) {
 	g.on(prefix, func(context.Context) error { return err })
+}
+
+// surviveThePanics keeps a panic of a partition's function from ending the test's process. The panic releases the
+// partition's lock on its way up, and its goroutine is ended there.
+func (g *spiedGroup) surviveThePanics() {
+	g.on("event released for group g, partition", func(context.Context) error {
+		runtime.Goexit()
+		return nil
+	})
 }
 
 // repair ends all failures and delays.
@@ -133,21 +156,21 @@ type spiedMember struct {
 	result chan error
 }
 
-// joinTime is for how long joinWithPartitions waits.
-const joinTime = 2500 * time.Millisecond
+// startUpTime is for how long joinAndRecordStartUp waits.
+const startUpTime = 2500 * time.Millisecond
 
-// joinWithPartitions starts a member with a list of so many partitions, and records for joinTime. A member that is alone calls its
+// joinAndRecordStartUp starts a member with that list, and records for startUpTime. A member that is alone calls its
 // functions after 1.5 s, in which it waits for others that start with it.
-func (g *spiedGroup) joinWithPartitions(partitions int, work partitionWork) spiedMember {
+func (g *spiedGroup) joinAndRecordStartUp(partitions []string, work partitionWork) spiedMember {
 	ctx, leave := context.WithCancel(g.t.Context())
-	m := spiedMember{core.NewPartitionGroup(g.provider, "g", partitionNames(partitions)), leave, make(chan error, 1)}
+	m := spiedMember{core.NewPartitionGroup(g.provider, "g", partitions), leave, make(chan error, 1)}
 	g.t.Cleanup(func() { <-m.result })
 	g.recordAfter(func() {
 		go func() {
 			defer close(m.result)
 			m.result <- m.Run(ctx, work)
 		}()
-	}, joinTime)
+	}, startUpTime)
 	return m
 }
 

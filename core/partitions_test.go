@@ -40,27 +40,27 @@ func TestSimulatedPartitionsMoveQuicklyAndNoMoreThanNeeded(t *testing.T) {
 					s.join(partitionNames(n), workUntilStopped)
 				}
 				s.expectEvenSharesAfter(settleTime, n)
-				s.expectNewStarts(n)
+				s.expectStartsSinceLastCheck(n)
 
 				// Two more join, one after the other. The newest replica has the last share.
 				for range 2 {
 					s.join(partitionNames(n), workUntilStopped)
 					s.expectEvenSharesAfter(settleTime, n)
 					shares, _ := s.shares()
-					s.expectNewStarts(shares[len(shares)-1])
+					s.expectStartsSinceLastCheck(shares[len(shares)-1])
 				}
 
 				// The oldest replica leaves.
 				shares, _ := s.shares()
 				s.replicas[0].leave()
 				s.expectEvenSharesAfter(settleTime, n)
-				s.expectNewStarts(shares[0])
+				s.expectStartsSinceLastCheck(shares[0])
 
 				// The next oldest crashes.
 				shares, _ = s.shares()
 				s.replicas[0].crash()
 				s.expectEvenSharesAfter(s.lease+settleTime, n)
-				s.expectNewStarts(shares[0])
+				s.expectStartsSinceLastCheck(shares[0])
 			})
 		})
 	}
@@ -169,15 +169,15 @@ func TestSimulatedPartitionsWaitForSlowFunctions(t *testing.T) {
 			return nil
 		}
 		s.startReplicas(replicas, partitionNames(partitions), slow)
-		s.expectNewStarts(partitions)
+		s.expectStartsSinceLastCheck(partitions)
 
 		newcomer := s.join(partitionNames(partitions), slow)
 		s.expectEvenSharesAfter(cleanUp+settleTime, partitions)
-		s.expectNewStarts(shareOfNewcomer)
+		s.expectStartsSinceLastCheck(shareOfNewcomer)
 
 		newcomer.leave()
 		s.expectEvenSharesAfter(cleanUp+settleTime, partitions)
-		s.expectNewStarts(shareOfNewcomer)
+		s.expectStartsSinceLastCheck(shareOfNewcomer)
 		expectError(t, <-newcomer.result, context.Canceled)
 	})
 }
@@ -199,15 +199,15 @@ func TestSimulatedPartitionsFollowTheirList(t *testing.T) {
 		s.startReplicas(replicas, nil, workUntilStopped)
 		set(partitionNames(medium), s.replicas...)
 		s.expectEvenSharesAfter(settleTime, medium)
-		s.expectNewStarts(medium)
+		s.expectStartsSinceLastCheck(medium)
 		set(partitionNames(medium+1), s.replicas...)
 		s.expectEvenSharesAfter(settleTime, medium+1)
-		s.expectNewStarts(1)
+		s.expectStartsSinceLastCheck(1)
 
 		// Only one replica gets the long list, and runs all the new partitions.
 		set(partitionNames(long), s.replicas[0])
-		s.expectRunningAfter(2*settleTime, long)
-		s.expectNewStarts(long - (medium + 1))
+		s.expectRunningAfter(2*settleTime, long) // twice the usual time, because it gets no help
+		s.expectStartsSinceLastCheck(long - (medium + 1))
 
 		// That replica crashes, and its successor runs them. Then the others get the long list too.
 		s.replicas[0].crash()
@@ -228,21 +228,23 @@ func TestSimulatedPartitionsFollowTheirList(t *testing.T) {
 // nothing is restarted, and the partitions of a crashed replica are still taken over.
 func TestSimulatedPartitionsRunWithoutTheRoster(t *testing.T) {
 	const replicas, partitions = 3, 64
-	// isInternal selects all locks but those of the partitions.
+	const searchTime = 5 * settleTime // generous: nobody hears of a crash, so only repeated tries of all partitions find it
+	// isInternal selects all locks but those of the partitions, which are named "outbox/p0" and so on.
 	isInternal := func(name string) bool { return !strings.Contains(name, "outbox/") }
 	simulateServiceOnEachBackend(t, func(_ *testing.T, s *service) {
 		s.startReplicas(replicas, partitionNames(partitions), workUntilStopped)
-		s.expectNewStarts(partitions)
+		s.expectStartsSinceLastCheck(partitions)
 
+		// The roster fails. The check of starts first waits for half a minute.
 		for _, r := range s.replicas {
 			r.failFor(isInternal)
 		}
-		s.expectNewStarts(0)
+		s.expectStartsSinceLastCheck(0)
 
 		// A replica crashes, and its successor cannot use the roster either.
 		s.replicas[0].crash()
 		s.join(partitionNames(partitions), workUntilStopped).failFor(isInternal)
-		s.expectRunningAfter(s.lease+5*settleTime, partitions) // Nobody hears of the crash; only repeated tries of all partitions find it.
+		s.expectRunningAfter(s.lease+searchTime, partitions)
 
 		// With the roster, the shares become even again.
 		for _, r := range s.replicas {
@@ -288,7 +290,7 @@ func TestSimulatedPartitionsCostNoRequestsAtRest(t *testing.T) {
 	} {
 		simulateService(t, withSessions, func(t *testing.T, s *service) {
 			s.startReplicas(size.members, partitionNames(size.partitions), workUntilStopped)
-			s.expectEvenSharesAfter(3*settleTime, size.partitions)
+			s.expectEvenSharesAfter(3*settleTime, size.partitions) // ample time to come to rest
 			for _, r := range s.replicas {
 				r.requests.Store(0)
 			}
@@ -436,7 +438,7 @@ func TestAMistakeEndsAPartitionGroupOnlyAtFirst(t *testing.T) {
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
 		group := core.NewPartitionGroup(u, "g", partitionNames(2))
 
-		// At start-up, each kind of request is refused in turn.
+		// At start-up, acquires, reads and writes are refused in turn.
 		for _, op := range []memory.Op{memory.OpClaim, memory.OpReadWord, memory.OpWriteWord} {
 			u.fail(fs.ErrPermission, op)
 			if err := group.Run(t.Context(), workUntilStopped); !core.IsMistake(err) {
@@ -445,15 +447,15 @@ func TestAMistakeEndsAPartitionGroupOnlyAtFirst(t *testing.T) {
 		}
 
 		// With all permissions, the member joins and logs nothing. A second Run at the same time is refused.
-		u.fail(nil)
+		u.repair()
 		result := inBackground(func() error { return group.Run(t.Context(), workUntilStopped) })
-		u.expectAfter(time.Minute)
+		u.expectAfter(time.Minute) // no line
 		expectError(t, group.Run(t.Context(), workUntilStopped), core.ErrInvalid)
 
 		// The permissions are withdrawn, and given back. Run goes on until the provider is closed.
-		u.fail(fs.ErrPermission)
+		u.fail(fs.ErrPermission) // for all kinds of requests
 		u.expectAfter(time.Minute, "cannot update its members")
-		u.fail(nil)
+		u.repair()
 		u.expectAfter(time.Minute, "can update its members again")
 		expectError(t, u.Close(), nil)
 		expectError(t, <-result, core.ErrClosed)
@@ -482,7 +484,7 @@ func TestAMistakeDoesNotEndAMemberThatRunsWithoutTheRoster(t *testing.T) {
 		// All requests are refused for a minute. Only closing the provider ends Run.
 		u.fail(fs.ErrPermission)
 		time.Sleep(time.Minute)
-		u.fail(nil)
+		u.repair()
 		expectError(t, u.Close(), nil)
 		expectError(t, <-result, core.ErrClosed)
 	})
@@ -496,6 +498,7 @@ func TestFailedAndLostPartitionsAreLoggedAndRunAgain(t *testing.T) {
 		var calls atomic.Int64
 		result := inBackground(func() error {
 			return core.NewPartitionGroup(u, "g", []string{"a"}).Run(ctx, func(ctx context.Context, _ string) error {
+				// Each call finds the hold of its partition in its context, in both ways.
 				if core.HandleOf(ctx, u.NewLock("g/a")) != core.Leading(ctx) {
 					t.Error("HandleOf and Leading differ")
 				}

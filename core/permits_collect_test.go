@@ -137,15 +137,16 @@ func TestPermitsOutlastAMistakeIfAnyRequestHasFoundAHolder(t *testing.T) {
 	const failsAfter = time.Second
 	mistake := errors.Join(core.ErrUnavailable, &core.BackendError{Class: core.Denied})
 	for name, x := range map[string]struct {
-		heldByOther   int // with all permits but one, a request has to wait for that holder
-		failure, want error
+		free    int   // permits; another caller holds the rest for a while
+		failure error // of the first request
+		want    error
 	}{
-		"a holder":      {heldByOther: semaphoreLimit - 1, failure: mistake, want: nil},
-		"no holder":     {heldByOther: 1, failure: mistake, want: mistake},
-		"another error": {heldByOther: semaphoreLimit - 1, failure: core.ErrInvalid, want: core.ErrInvalid},
+		"a request waits for the holder": {free: 1, failure: mistake, want: nil},
+		"no request has to wait":         {free: semaphoreLimit - 1, failure: mistake, want: mistake},
+		"an error that is no mistake":    {free: 1, failure: core.ErrInvalid, want: core.ErrInvalid},
 	} {
 		withScriptedSemaphore(t, func(t *testing.T, s *scriptedSemaphore) {
-			other, err := core.Permits(s.Semaphore, x.heldByOther).Acquire(t.Context())
+			other, err := core.Permits(s.Semaphore, semaphoreLimit-x.free).Acquire(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -196,9 +196,11 @@ func TestWaitsForSeveralOutlastAnOutage(t *testing.T) {
 	)
 	for name, acquire := range map[string]func(context.Context, core.Provider) (core.Handle, error){
 		"permits": func(ctx context.Context, p core.Provider) (core.Handle, error) {
+			// It gets two permits, and waits for the third.
 			return core.Permits(p.NewSemaphore("gpu", 3), 3).Acquire(ctx)
 		},
 		"locks": func(ctx context.Context, p core.Provider) (core.Handle, error) {
+			// It gets the lock. By its own limit of 1, the one permit that the other process holds fills the semaphore.
 			return core.AcquireAll(ctx, p.NewLock("a"), p.NewSemaphore("gpu", 1))
 		},
 	} {
