@@ -120,7 +120,7 @@ func (s session) keysWith(ctx context.Context, key driver.UniqueKey) ([][]string
 		if row["Non_unique"] == "0" {
 			byIndex[row["Key_name"]] = append(byIndex[row["Key_name"]], row["Column_name"])
 		}
-		if row["Key_name"] == "PRIMARY" && row["Seq_in_index"] == "1" && row["Column_name"] == key.Column {
+		if row["Key_name"] == "PRIMARY" && row["Seq_in_index"] == "1" && strings.EqualFold(row["Column_name"], key.Column) {
 			hint = forcePrimary
 		}
 	}

@@ -281,3 +281,31 @@ func TestBatchesWithoutSkipLocked(t *testing.T) {
 		})
 	}
 }
+
+// The names of MySQL's columns have no case. A table that spells them in upper case needs the index hint too, or a batch
+// would scan the table, and wait for the locked row.
+func TestABatchSkipsALockedRowWhateverTheCaseOfTheColumns(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithTimeout(t.Context(), 40*time.Second) // less than MySQL waits for a row by default
+	defer cancel()
+	table := uniqueName()
+	db, s := newStore(t, sourceOf(t, "mariadb"), table)
+	execute(t, db, "CREATE TABLE "+table+" (NAME varbinary(255) PRIMARY KEY, VERSION bigint NOT NULL, VALUE mediumblob NOT NULL)")
+	defer execute(t, db, "DROP TABLE "+table)
+	var swaps []record.Exchange
+	var want []bool
+	for key := range strings.SplitSeq("abcdefghijklmnopqrstuvwxyz", "") { // For so many, MariaDB would rather scan the table.
+		_, _, err := s.Swap(ctx, key, record.Record{}, record.Record{Version: 1})
+		require.NoError(t, err)
+		swaps = append(swaps, record.Exchange{Key: key, Old: record.Record{Version: 1}, Next: record.Record{Version: 2}})
+		want = append(want, key != "b")
+	}
+	tx, err := db.BeginTx(ctx, nil)
+	require.NoError(t, err)
+	defer tx.Rollback()
+	require.NoError(t, tx.QueryRowContext(ctx, "SELECT version FROM "+table+" WHERE name = 'b' FOR UPDATE").Scan(new(int64)))
+
+	swapped, _, err := s.SwapAll(ctx, swaps)
+	require.NoError(t, err)
+	require.Equal(t, want, swapped)
+}
