@@ -53,7 +53,11 @@ func newOwnCluster(t *testing.T, first, second *testserver.Server) (d *Deploymen
 	client := goredis.NewClusterClient(&goredis.ClusterOptions{
 		Addrs: []string{"127.0.0.1:1"}, Protocol: 2, DisableIdentity: true, ContextTimeoutEnabled: true, MaxRetries: -1, ReadTimeout: time.Minute,
 		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
-		Dialer:                   func(_ context.Context, _, address string) (net.Conn, error) { return servers[address].Pipe(), nil },
+		Dialer: func(_ context.Context, _, address string) (net.Conn, error) {
+			conn := servers[address].Pipe()
+			context.AfterFunc(t.Context(), func() { _ = conn.Close() }) // Before 9.23 the driver leaves a failed login to the garbage collector.
+			return conn, nil
+		},
 	})
 	d = newTestDeployment(t, client, 5*time.Second)
 	d.OwnClient()
