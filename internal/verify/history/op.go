@@ -110,7 +110,8 @@ const (
 	// is OK, and returns, when the leader's function begins. The term ends as any
 	// hold does.
 	Campaign
-	// ReadLeader returns the Value and the Token of a leader, or 0 for nobody.
+	// ReadLeader returns the Value and the Token of a leader, or 0 for nobody. A value that
+	// core.Election.Watch yields is such a read, called when the loop began to wait for the value.
 	ReadLeader
 
 	// ResetJob is a whole call of core.Job.Reset.

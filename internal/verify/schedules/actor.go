@@ -265,8 +265,9 @@ func (a *actor) watch(n int, h core.Handle) {
 }
 
 // hold keeps the hold for a while and writes under it, sometimes without checking that it
-// is still valid.
+// is still valid. It also nests further holds in it.
 func (a *actor) hold(h core.Handle, long bool) {
+	a.nest(h)
 	for range 1 + a.r.IntN(3) {
 		if a.Kind != history.Semaphore && a.r.IntN(2) == 0 {
 			a.write(h.Token())

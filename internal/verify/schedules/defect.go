@@ -38,6 +38,7 @@ const (
 	FixedTimeHalved     Defect = "a hold for a fixed time ends after half of it"
 	HandOverKeepsToken  Defect = "a claim that travels with a release gets the token of the released one"
 	DoIgnoresLease      Defect = "a failed release fails finished work, although the lease was valid"
+	LostHoldForgotten   Defect = "a nested acquire after a loss takes the lock anew"
 )
 
 // biasesPlan reports whether the plan of a schedule is changed so that the defect shows

@@ -48,6 +48,8 @@ func TestNightlyDefects(t *testing.T) {
 		{ValueUnchecked, []Backend{Events}, all[:1], []string{"an older value", "a later hold had begun"}},
 		{ValueDropped, []Backend{Events}, all[:1], []string{"runs again"}},
 		{ValueDropped, []Backend{Queue}, all[:1], []string{"a former leader", "names nobody"}},
+		{ValueDropped, []Backend{Polling}, all[:1], []string{"does not yield the present leader"}},
+		{LostHoldForgotten, backends, all, []string{"a nested acquire returns"}},
 		{ImportUnchecked, []Backend{Events}, all[:1], []string{"another hold came after"}},
 		{HandOverKeepsToken, []Backend{Events, Polling}, all[:1], []string{rules}},
 		{DoIgnoresLease, backends, all, []string{"under a valid lease"}},

@@ -7,7 +7,8 @@
 // also acquire several permits at once, and with lease durations of their own. The value
 // of a lock serves one purpose in each schedule: holders write and read it, and export
 // their holds to other nodes; or the actors run jobs; or they take part in an
-// election.
+// election, whose leader each node follows with Election.Watch. Holders also nest holds in
+// their own, with core.Reentrant.
 //
 // Between the nodes and the one server is a network that loses requests and replies,
 // delays them past any timeout, reorders them and delivers them twice, the copy late.

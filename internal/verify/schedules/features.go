@@ -63,13 +63,18 @@ func (a *actor) read(action history.Action, read func(context.Context) (core.Val
 	defer cancel()
 	n := a.log.begin(history.Op{Actor: a.id, Action: action})
 	stored, err := read(ctx)
+	a.recordRead(n, stored, err)
+	a.checkPrompt(ctx, 0, "a read")
+}
+
+// recordRead records the end of the read with the number n.
+func (a *actor) recordRead(n int, stored core.Value, err error) {
 	number, unknown := strconv.ParseUint(stored.Text, 10, 64)
 	if unknown != nil && stored.Text != "" {
 		a.failf("a read returns %q, which nobody has written", stored.Text)
 	}
 	a.log.end(n, func(op *history.Op) { op.Outcome, op.Token, op.Value = history.OutcomeOf(err), stored.Token, number })
 	a.checkSupported(err, "a read")
-	a.checkPrompt(ctx, 0, "a read")
 }
 
 // finalRead reads the value at the end of the run, so that a wrong value is detected.

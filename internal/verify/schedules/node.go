@@ -25,6 +25,9 @@ type node struct {
 	imports    sync.Map    // the tokens of the exported holds that it is importing
 	gaveUp     atomic.Bool // the engine has reported that a background release failed
 
+	watchedLeader  atomic.Uint64      // the token that its Election.Watch has yielded last
+	endLeaderWatch context.CancelFunc // ends the context of that watch
+
 	store  *store // unless it is memory
 	engine *driver.Engine
 

@@ -76,7 +76,7 @@ type workload int
 const (
 	holding  workload = iota // actors acquire and release; the holder of a Lock also writes values and exports
 	jobs                     // actors call core.Once, or use a core.Job
-	election                 // actors campaign, and ask who leads
+	election                 // actors campaign, and ask who leads; each node watches the leader
 )
 
 // A plan is what the seed decides beforehand.

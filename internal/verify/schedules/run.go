@@ -111,6 +111,9 @@ func (sim *simulation) open(withActors bool) error {
 	if sim.Backend == Redis || sim.Backend == Cluster || sim.Backend.usesRecords() {
 		sim.actors.Go(sim.newActor(n).waitThroughFaults)
 	}
+	if sim.workload == election {
+		sim.newActor(n).watchLeader()
+	}
 	return nil
 }
 
@@ -241,6 +244,9 @@ func (sim *simulation) finish() {
 	}
 	sim.checkHandover()
 	sim.finalRead()
+	if sim.workload == election {
+		sim.finishLeaderWatches()
+	}
 	if sim.Kind == history.Semaphore && sim.former < sim.limit && sim.store == nil {
 		sim.checkRaisedLimit()
 	}
