@@ -39,9 +39,9 @@ func TestThePauseHasLimits(t *testing.T) {
 	}
 }
 
-// With the option Failover, no lock is granted for testPause after a failover. The first process stores the start of
-// that pause on the server, as a marker, so later processes wait only for the rest of it, whatever their own clocks
-// say. Each call of p.open stands for a new process.
+// With the option Failover, no lock is granted for testPause (20 s) after a failover. The first process stores the
+// start of that pause on the server, as a marker, so later processes wait only for the rest of it, whatever their own
+// clocks say. Each call of p.open stands for a new process.
 func TestAllProcessesShareOnePause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newlyPromotedPrimary()
@@ -64,6 +64,8 @@ func TestAllProcessesShareOnePause(t *testing.T) {
 		wantSame(t, "the time of the third process's grant", time.Since(start), testPause)
 
 		wantSame(t, "markers written", p.marks, 1)
+
+		// A process tells its observer when it meets the pause (Degraded), and when it has waited it out (Recovered).
 		want := []core.EventType{
 			core.EventDegraded,                      // of the first process
 			core.EventDegraded, core.EventRecovered, // of the second
@@ -72,9 +74,27 @@ func TestAllProcessesShareOnePause(t *testing.T) {
 	})
 }
 
-// With the option Failover, a provider checks every checkInterval that its server is still the primary, but only while
-// it is in use. Short holds share one check, and an idle provider sends nothing.
+// With the option Failover, a provider checks that its server is still the primary, but only while it is in use.
+// The check at opening (Verify) serves a burst of short holds, and an idle provider sends nothing.
 func TestOnlyAProviderInUseChecks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := settledPrimary()
+		e := p.open(t)
+		wantSame(t, "the error of Verify", e.cfg.Failover.Verify(t.Context()), nil)
+		for range 100 { // These take 0.1 s in all, and the next regular check would be due after 3 s.
+			wantSame(t, "the error of a release", acquire(t, p.lock(e, "x")).Release(t.Context()), nil)
+			time.Sleep(time.Millisecond)
+		}
+
+		time.Sleep(time.Hour)
+		wantSame(t, "checks until the end of the idle hour", p.checkCount(), 1) // that of Verify
+		wantSame(t, "the idle provider holds a lock", e.cfg.Failover.Holding(), false)
+	})
+}
+
+// With the option Failover, a provider that has been idle resumes its checks that the server is still the primary:
+// one for the next acquire, and then one every checkInterval (3 s) while the hold lasts.
+func TestChecksResumeAfterAnIdleTime(t *testing.T) {
 	const (
 		longHold         = 5 * time.Minute
 		shortestInterval = checkInterval * 9 / 10 // Jitter takes off up to a tenth.
@@ -84,24 +104,15 @@ func TestOnlyAProviderInUseChecks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
 		e := p.open(t)
+		wantSame(t, "the error of a release", acquire(t, p.lock(e, "x")).Release(t.Context()), nil)
+		time.Sleep(time.Hour) // The provider has been in use, and is now idle.
 
-		// The check at opening (Verify) serves a burst of short holds, and none follows in an idle hour.
-		wantSame(t, "the error of Verify", e.cfg.Failover.Verify(t.Context()), nil)
-		for range 100 {
-			wantSame(t, "the error of a release", acquire(t, p.lock(e, "x")).Release(t.Context()), nil)
-			time.Sleep(time.Millisecond)
-		}
-		time.Sleep(time.Hour)
-		wantSame(t, "checks until the end of the idle hour", p.checkCount(), 1)
-		wantSame(t, "Holding while idle", e.cfg.Failover.Holding(), false)
-
-		// The next acquire needs one new check.
-		h := acquire(t, p.lock(e, "x"))
-		wantSame(t, "Holding after the acquire", e.cfg.Failover.Holding(), true)
 		before := p.checkCount()
-		wantSame(t, "checks until the acquire", before, 2)
+		h := acquire(t, p.lock(e, "x"))
+		wantSame(t, "the provider holds a lock", e.cfg.Failover.Holding(), true)
+		wantSame(t, "checks for the acquire", p.checkCount()-before, 1)
 
-		// The checks go on while the hold lasts.
+		before = p.checkCount()
 		time.Sleep(longHold)
 		if n := p.checkCount() - before; n < fewestChecks || n > mostChecks {
 			t.Fatalf("%d checks in %v, want %d to %d", n, longHold, fewestChecks, mostChecks)
@@ -129,9 +140,9 @@ func TestShortHoldsNeverWaitForACheck(t *testing.T) {
 	})
 }
 
-// With the option Failover, a hold lasts only for trustFor, less a margin for clock drift, after the last check that has
-// confirmed the primary. That time counts from when the check was sent, so a slow reply does not lengthen it. The
-// error of the lost hold says why the later checks have failed.
+// With the option Failover, a hold lasts only for trustForLessDrift (10 s, less 1 % and 2 ms for clock drift) after the
+// last check that has confirmed the primary. That time counts from when the check was sent, so a slow reply does not
+// lengthen it. The error of the lost hold says why the later checks have failed.
 func TestTrustCountsFromBeforeTheCheck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
@@ -147,8 +158,9 @@ func TestTrustCountsFromBeforeTheCheck(t *testing.T) {
 	})
 }
 
-// With the option Failover, a hold depends on regular checks over new connections. It survives five seconds in which
-// those connections are refused or hang, wherever that outage begins between two checks.
+// With the option Failover, a provider checks its primary over a new connection every checkInterval (3 s), and its
+// holds end 10 s after the last successful check. That is enough to survive five seconds in which new connections are
+// refused or hang, wherever that outage begins between two checks.
 func TestAHoldOutlastsFiveSecondsWithoutNewConnections(t *testing.T) {
 	const (
 		outage        = 5 * time.Second
@@ -216,8 +228,9 @@ func TestALostHoldIsReleasedOnTheNewPrimary(t *testing.T) {
 	})
 }
 
-// The option Failover cannot work behind a connection pooler, and some poolers show only in some checks. So after
-// a check has found one, acquires fail for refusalMemory even if later checks succeed. Existing holds continue.
+// The option Failover cannot work behind a connection pooler. A provider checks its server every checkInterval (3 s),
+// but some poolers show only in some checks. So after a check has found one, acquires fail for refusalMemory (30 s)
+// even if later checks succeed. Existing holds continue.
 func TestOneRefusalStopsAcquiresForAWhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
@@ -238,9 +251,9 @@ func TestOneRefusalStopsAcquiresForAWhile(t *testing.T) {
 	})
 }
 
-// With the option Failover, a hold lasts only for trustFor after the last check of the primary (then its "epoch" ends).
-// A machine that was suspended for that long sees it by its wall clock, although its timers have stood still. Err
-// reports the loss at once, and Done is closed by the next check.
+// With the option Failover, a hold lasts only for trustFor (10 s) after the last check of the primary; then its "epoch"
+// ends. A machine that was suspended for that long sees it by its wall clock, although its timers have stood still.
+// Err reports the loss at once, and Done is closed by the next check, within checkInterval (3 s).
 func TestASuspendedMachineKnowsThatItsEpochHasEnded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
@@ -259,14 +272,14 @@ func TestASuspendedMachineKnowsThatItsEpochHasEnded(t *testing.T) {
 }
 
 // With the option Failover, a provider stores a marker on the primary, and its holds last only while it finds the same
-// server with the same marker (an "epoch"). After a change of either, all holds are lost, grants pause for testPause,
-// and the provider keeps only its connections to the present primary.
+// server with the same marker (an "epoch"). After a change of either, all holds are lost, grants pause for testPause
+// (20 s), and the provider keeps only its connections to the present primary.
 func TestWhatEndsAnEpoch(t *testing.T) {
 	for name, c := range map[string]struct {
 		change      func(*fakePrimary, *Engine)
 		wantCause   error
-		wantWithin  time.Duration
-		wantServers []string // to which the provider has confined its connections, in order
+		wantWithin  time.Duration // until the loss; the provider checks every checkInterval (3 s)
+		wantServers []string      // the provider is connected only to the first of these, and later only to the next
 	}{
 		"a check finds another server": {
 			change:      func(p *fakePrimary, _ *Engine) { p.failOverTo("b") },
@@ -304,7 +317,7 @@ func TestWhatEndsAnEpoch(t *testing.T) {
 				acquire(t, p.lock(e, "x"))
 				paused := time.Since(lost).Round(time.Millisecond) // The marker's time has only microseconds.
 				wantSame(t, "the wait of the next acquire", paused, testPause)
-				wantSame(t, "the servers", fmt.Sprint(slices.Compact(p.confinedTo)), fmt.Sprint(c.wantServers))
+				wantSame(t, "the servers that the provider has used", fmt.Sprint(slices.Compact(p.confinedTo)), fmt.Sprint(c.wantServers))
 			})
 		})
 	}
@@ -312,28 +325,30 @@ func TestWhatEndsAnEpoch(t *testing.T) {
 
 // With the option Failover, a failover happens while the request of a TryAcquire is in flight. Whether the old server
 // grants the lock or finds it held, its reply belongs to the time (the "epoch") of that server, and does not count.
-// The call waits for the pause of grants that follows a failover, and asks again.
+// The call waits for the pause of grants that follows a failover (testPause, 20 s), and asks again.
 func TestAReplyFromAnotherEpochDoesNotCount(t *testing.T) {
 	var granted error // nil: the fake server goes on to grant the lock
-	for _, oldServersReply := range []error{granted, core.ErrNotAcquired} {
-		synctest.Test(t, func(t *testing.T) {
-			p := settledPrimary()
-			e := p.open(t)
-			var firstRequest sync.Once
-			p.onClaim = func(context.Context) (err error) {
-				firstRequest.Do(func() {
-					p.failOverAndReconnect("b", e)
-					err = oldServersReply
-				})
-				return err
-			}
+	for name, oldServersReply := range map[string]error{"granted": granted, "held": core.ErrNotAcquired} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p := settledPrimary()
+				e := p.open(t)
+				var firstRequest sync.Once
+				p.onClaim = func(context.Context) (err error) {
+					firstRequest.Do(func() {
+						p.failOverAndReconnect("b", e)
+						err = oldServersReply
+					})
+					return err
+				}
 
-			start := time.Now()
-			_, err := p.lock(e, "x").TryAcquire(t.Context())
-			wantSame(t, "the error of TryAcquire", err, nil)
-			if took := time.Since(start); took < testPause {
-				t.Errorf("TryAcquire took %v, want at least the pause of %v", took, testPause)
-			}
+				start := time.Now()
+				_, err := p.lock(e, "x").TryAcquire(t.Context())
+				wantSame(t, "the error of TryAcquire", err, nil)
+				if took := time.Since(start); took < testPause {
+					t.Errorf("TryAcquire took %v, want at least the pause of %v", took, testPause)
+				}
+			})
 		})
 	}
 }
@@ -369,37 +384,56 @@ func TestAWaitThatEndsInThePauseNamesNoHolder(t *testing.T) {
 	})
 }
 
-// With the option Failover, an acquire needs a successful check of the primary. If the check's login is refused (a
-// "mistake" in the settings), Acquire fails, and so does Verify, which a provider calls when it opens. In an outage
-// a provider can still open, TryAcquire fails, and Acquire waits and repeats the check every one or two seconds.
-func TestAcquiresWhileChecksFail(t *testing.T) {
-	const (
-		outage       = time.Minute
-		longestRetry = 2 * time.Second // between failed checks, see NewFailover; jitter takes off up to a half
-		extraChecks  = 10              // slack for the four calls before the last Acquire, and for the first retries, which are faster
-		fewestChecks = int(outage / longestRetry)
-		mostChecks   = int(outage/(longestRetry/2)) + extraChecks
-	)
+// With the option Failover, an acquire needs a successful check of the primary. If the server refuses the check's
+// login, waiting would not help. So Acquire fails with an error that core.IsMistake blames on the settings, and so
+// does Verify, which a provider calls when it opens.
+func TestARefusedLoginOfTheCheckFailsVerifyAndAcquire(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := settledPrimary()
+		e := p.open(t)
+		p.failChecks(errclass.New(core.Denied, errDown, ""))
+
+		wantSame(t, "Verify reports a mistake", core.IsMistake(e.cfg.Failover.Verify(t.Context())), true)
+		_, err := p.lock(e, "x").Acquire(t.Context())
+		wantSame(t, "Acquire reports a mistake", core.IsMistake(err), true)
+	})
+}
+
+// With the option Failover, TryAcquire fails if the check of the primary cannot reach the server. It reports that
+// outage, and not the error of an earlier check. Verify, which a provider calls when it opens, tolerates the outage.
+func TestAnUnreachablePrimaryFailsTryAcquireButNotVerify(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
 		e := p.open(t)
 		l := p.lock(e, "x")
-
-		// The server refuses the login.
 		p.failChecks(errclass.New(core.Denied, errDown, ""))
-		wantSame(t, "Verify reports the refused login", core.IsMistake(e.cfg.Failover.Verify(t.Context())), true)
 		_, err := l.Acquire(t.Context())
-		wantSame(t, "Acquire reports the refused login", core.IsMistake(err), true)
+		wantSame(t, "the class of the earlier error", core.Explain(err).Class, core.Denied)
 
-		// The server is unreachable.
 		p.failChecks(errclass.New(core.Unreachable, errDown, ""))
 		_, err = l.TryAcquire(t.Context())
 		wantSame(t, "the class of TryAcquire's error", core.Explain(err).Class, core.Unreachable)
-		wantSame(t, "the error of Verify in an outage", e.cfg.Failover.Verify(t.Context()), nil)
+		wantSame(t, "the error of Verify", e.cfg.Failover.Verify(t.Context()), nil)
+	})
+}
 
-		// Acquire waits until the server is back.
+// With the option Failover, an acquire needs a successful check of the primary. While the server is unreachable,
+// Acquire waits, and the check is repeated every one to two seconds.
+func TestAcquiresWhileChecksFail(t *testing.T) {
+	const (
+		outage        = time.Minute
+		shortestRetry = time.Second
+		longestRetry  = 2 * time.Second
+		extraChecks   = 10 // slack for the first retries, which are faster
+		fewestChecks  = int(outage / longestRetry)
+		mostChecks    = int(outage/shortestRetry) + extraChecks
+	)
+	synctest.Test(t, func(t *testing.T) {
+		p := settledPrimary()
+		p.failChecks(errclass.New(core.Unreachable, errDown, ""))
 		time.AfterFunc(outage, func() { p.failChecks(nil) })
-		acquire(t, l)
+
+		acquire(t, p.lock(p.open(t), "x"))
 		if n := p.checkCount(); n < fewestChecks || n > mostChecks {
 			t.Fatalf("%d checks with an outage of %v, want %d to %d", n, outage, fewestChecks, mostChecks)
 		}
@@ -424,9 +458,10 @@ func TestATryGivesUpOnAnAddressThatKeepsMoving(t *testing.T) {
 	})
 }
 
-// Grants pause until the time in the failover marker on the server is testPause old. If the server's clock is set back
-// by a day, that time lies in the future, and the next check replaces it with the present. So grants resume one pause
-// after that check and not after a day, and existing holds continue.
+// With the option Failover, the server stores the time of the last failover, and no lock is granted until that time is
+// testPause (20 s) old. If the server's clock is set back by a day, that time lies in the future. A provider's next
+// check, within checkInterval (3 s), replaces it with the present. So grants resume one pause after that check and not
+// after a day, and existing holds continue.
 func TestAClockThatIsSetBackCostsOnePauseAndNoHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
@@ -468,8 +503,7 @@ func TestVerifyAndCheckOnlyRead(t *testing.T) {
 	})
 }
 
-// A health check (Check) warns while grants are paused after a failover, and no longer afterwards. On a closed
-// provider it fails.
+// A health check (Check) warns while grants are paused after a failover, for testPause (20 s), and no longer afterwards.
 func TestCheckWarnsOnlyDuringThePause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := newlyPromotedPrimary().open(t)
@@ -485,7 +519,13 @@ func TestCheckWarnsOnlyDuringThePause(t *testing.T) {
 		wantReport("in the pause", true)
 		time.Sleep(testPause)
 		wantReport("after the pause", false)
+	})
+}
 
+// With the option Failover, a health check (Check) fails once the provider is closed.
+func TestFailoverCheckFailsAfterClose(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := settledPrimary().open(t)
 		e.Close()
 		_, err := e.cfg.Failover.Check(t.Context(), new(core.Report))
 		wantSame(t, "the error of Check after Close", err, core.ErrClosed)

@@ -73,8 +73,8 @@ func holdWithToken(t *testing.T, name string, token uint64) core.Handle {
 	return acquire(t, f.lock(f.engine(t, nil), name))
 }
 
-// The row that Fence writes is a stored format, which other releases read. It is all ASCII: the names are escaped
-// and cut, and the token is padded so that it sorts as text.
+// The row that Fence writes is a stored format, which other releases read. It is all ASCII: the names are escaped,
+// and the token is padded so that it sorts as text.
 func TestTheFormatOfAFenceRow(t *testing.T) {
 	const token, offset = 10, 990 // A program may add an offset to its tokens, by a wrapper of the handle.
 	db := newFenceTable()
@@ -88,9 +88,14 @@ func TestTheFormatOfAFenceRow(t *testing.T) {
 		LockName: "\\u00e9",
 		Token:    "00000000000000001000", // token + offset, in 20 digits
 	})
+}
 
-	const maxLabelBytes = 255 // see FenceRow.Resource
-	db.wantFence(t, h, strings.Repeat("é", 1000), accepted)
+// Fence accepts a resource of any length, and stores only the first 255 bytes of its escaped name.
+func TestAFenceRowCutsALongResource(t *testing.T) {
+	const maxLabelBytes = 255
+	var accepted error // no error
+	db := newFenceTable()
+	db.wantFence(t, holdWithToken(t, "a", 10), strings.Repeat("é", 1000), accepted)
 	wantSame(t, "the stored length of a long resource", len(db.written[0].Resource), maxLabelBytes)
 }
 
@@ -122,12 +127,14 @@ func TestFenceChecksTheHandleAfterItsStatements(t *testing.T) {
 }
 
 // The error of a refused fence ends with the SQL that deletes the resource's rows, for an operator to copy.
-// Databases escape quotes differently, so a resource with a quote is looked up by the ID of its row.
+// Databases escape quotes differently, so a resource with a quote is looked up by the ID of its row. MySQL needs
+// the inner SELECT.
 func TestARefusalEndsWithItsRemedy(t *testing.T) {
 	const rowID, storedToken = "ab", "2" // Any values will do.
+	const deleteWhere = "DELETE FROM distlock_fence WHERE resource = "
 	for resource, wantEnd := range map[string]string{
-		"ledger": "DELETE FROM distlock_fence WHERE resource = 'ledger'",
-		"it's":   "(SELECT resource FROM (SELECT DISTINCT resource FROM distlock_fence WHERE id = '" + rowID + "') AS refused)",
+		"ledger": deleteWhere + "'ledger'",
+		"it's":   deleteWhere + "(SELECT resource FROM (SELECT DISTINCT resource FROM distlock_fence WHERE id = '" + rowID + "') AS refused)",
 	} {
 		err := refusedByFence(FenceRow{ID: rowID, Resource: resource}, storedToken)
 		if !strings.HasSuffix(err.Error(), wantEnd) {
@@ -136,56 +143,103 @@ func TestARefusalEndsWithItsRemedy(t *testing.T) {
 	}
 }
 
-// PruneFences deletes rows that have not been used for a given time. The table has no time column, only a counter of
-// commits, to which each Fence adds 1. So one call marks a row by setting that counter to the time with nine zeros, and
-// a later call deletes the row if the mark is intact and old. Each row gets its own statement, and an error ends the call.
-func TestPruneFencesChangesOneRowAtATime(t *testing.T) {
-	const (
-		now  = 2_000_000_000 // the database's Unix time
-		hour = 3600
-	)
-	markOf := func(unixTime int64) int64 { return unixTime * fenceMarkUnit }
-	pagesAfterID := map[string][]FenceUse{ // The table is read in two pages.
-		"": {
-			{ID: "01", Commits: markOf(1), Now: now},          // too small for a mark, so it is a real count: gets a mark
-			{ID: "02", Commits: minFenceMark, Now: now},       // the oldest possible mark, of the year 2001: deleted
-			{ID: "no hex", Commits: 1, Now: now},              // not a row of Fence: ignored
-			{ID: "03", Commits: markOf(now - hour), Now: now}, // marked just an hour ago: kept
+// A pruneTable stands for the fence table as PruneFences reads and writes it.
+type pruneTable struct {
+	pagesAfterID map[string][]FenceUse // the result of a read, by the ID of the last row that was read before
+	readErr      error                 // of every read
+	writeErr     error                 // of every statement
+	statements   []string              // the verb and the row ID of each, such as "DELETE '01'"
+}
+
+// prune calls PruneFences on the table.
+func (db *pruneTable) prune(olderThan time.Duration) (removed int, err error) {
+	return PruneFences(FenceTable{
+		Page: func(after string) ([]FenceUse, error) { return db.pagesAfterID[after], db.readErr },
+		Exec: func(statement string) (rows int64, err error) {
+			words := strings.Fields(statement)
+			db.statements = append(db.statements, words[0]+" "+words[len(words)-1]) // Each ends with its row's ID.
+			return 1, db.writeErr
 		},
-		"03": {
-			{ID: "04", Commits: minFenceMark + 1, Now: now},       // one Fence since its mark: gets a new mark
-			{ID: "05", Commits: markOf(now - hour - 1), Now: now}, // marked over an hour ago: deleted
-		},
+	}, olderThan)
+}
+
+// wantStatements fails the test unless the table has got just these statements, each given by its verb and row ID.
+func (db *pruneTable) wantStatements(t *testing.T, want ...string) {
+	t.Helper()
+	if !slices.Equal(db.statements, want) {
+		t.Errorf("the statements are %q, want %q", db.statements, want)
 	}
+}
+
+// PruneFences deletes rows that have not been used for a given time, here an hour. The table has no time column, only
+// a counter of commits, to which each Fence adds 1. So one call marks a row by setting that counter to the Unix time
+// with nine zeros (UPDATE), and a later call deletes the row if the mark is intact and old (DELETE).
+func TestPruneFencesMarksAUsedRowAndDeletesAnUnusedOne(t *testing.T) {
+	const (
+		now       = 2_000_000_000 // the database's Unix time
+		hour      = 3600
+		nineZeros = 1_000_000_000
+		year2001  = 1_000_000_000 // the earliest Unix time that counts as a mark
+	)
+	for name, c := range map[string]struct {
+		commits        int64
+		wantStatements []string // by verb and row ID
+		wantRemoved    int
+	}{
+		"a real count that ends in nine zeros": {commits: 1 * nineZeros, wantStatements: []string{"UPDATE '01'"}},
+		"used once since its mark":             {commits: year2001*nineZeros + 1, wantStatements: []string{"UPDATE '01'"}},
+		"marked just an hour ago":              {commits: (now - hour) * nineZeros, wantStatements: nil},
+		"marked over an hour ago":              {commits: (now - hour - 1) * nineZeros, wantStatements: []string{"DELETE '01'"}, wantRemoved: 1},
+		"the oldest possible mark":             {commits: year2001 * nineZeros, wantStatements: []string{"DELETE '01'"}, wantRemoved: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := pruneTable{pagesAfterID: map[string][]FenceUse{"": {{ID: "01", Commits: c.commits, Now: now}}}}
+			removed, err := db.prune(time.Hour)
+			wantSame(t, "the error", err, nil)
+			wantSame(t, "rows removed", removed, c.wantRemoved)
+			db.wantStatements(t, c.wantStatements...)
+		})
+	}
+}
+
+// PruneFences reads the table page by page, and sends one statement for each row, so that it never keeps several rows
+// locked. It marks a used row for a later call (UPDATE), deletes one with an old mark, and skips a foreign one.
+func TestPruneFencesChangesOneRowAtATime(t *testing.T) {
+	const now = 2_000_000_000 // the database's Unix time, in 2033
+	used := func(id string) FenceUse { return FenceUse{ID: id, Commits: 1, Now: now} }
+	markedIn2001 := func(id string) FenceUse { return FenceUse{ID: id, Commits: minFenceMark, Now: now} }
+	db := pruneTable{pagesAfterID: map[string][]FenceUse{
+		"":   {used("01"), used("foreign"), markedIn2001("02")}, // The IDs that Fence writes are hexadecimal.
+		"02": {used("03"), markedIn2001("04")},
+	}}
+
+	removed, err := db.prune(time.Hour)
+	wantSame(t, "the error", err, nil)
+	db.wantStatements(t, "UPDATE '01'", "DELETE '02'", "UPDATE '03'", "DELETE '04'")
+	wantSame(t, "rows removed", removed, 2)
+}
+
+// PruneFences refuses an age of less than an hour, and stops at the first error of the database. Without an error it
+// would send an UPDATE for each of the two rows here, to mark them for a later call.
+func TestPruneFencesStopsAtTheFirstError(t *testing.T) {
 	for name, c := range map[string]struct {
 		olderThan         time.Duration
 		readErr, writeErr error
-		wantSent          []string // the verb and the row of each statement
-		wantRemoved       int
+		wantStatements    []string // by verb and row ID
 		wantErr           error
 	}{
-		"success": {
-			olderThan:   time.Hour,
-			wantSent:    []string{"UPDATE '01'", "DELETE '02'", "UPDATE '04'", "DELETE '05'"},
-			wantRemoved: 2,
-		},
-		"an age below the minimum of an hour": {olderThan: time.Hour - 1, wantErr: core.ErrInvalid},
-		"a failed write":                      {olderThan: time.Hour, writeErr: errDown, wantSent: []string{"UPDATE '01'"}, wantErr: errDown},
-		"a failed read":                       {olderThan: time.Hour, readErr: errDown, wantErr: errDown},
+		"too small an age": {olderThan: time.Hour - 1, wantErr: core.ErrInvalid},
+		"a failed read":    {olderThan: time.Hour, readErr: errDown, wantErr: errDown},
+		"a failed write":   {olderThan: time.Hour, writeErr: errDown, wantStatements: []string{"UPDATE '01'"}, wantErr: errDown},
 	} {
-		var sent []string
-		table := FenceTable{
-			Page: func(after string) ([]FenceUse, error) { return pagesAfterID[after], c.readErr },
-			Exec: func(statement string) (rows int64, err error) {
-				words := strings.Fields(statement)
-				sent = append(sent, words[0]+" "+words[len(words)-1]) // Each statement ends with its row's ID.
-				return 1, c.writeErr
-			},
-		}
-		removed, err := PruneFences(table, c.olderThan)
-		if removed != c.wantRemoved || !errors.Is(err, c.wantErr) || !slices.Equal(sent, c.wantSent) {
-			t.Errorf("%s: got %d, %v after %q; want %d, %v after %q", name, removed, err, sent, c.wantRemoved, c.wantErr, c.wantSent)
-		}
+		t.Run(name, func(t *testing.T) {
+			onePage := map[string][]FenceUse{"": {{ID: "01", Commits: 1}, {ID: "02", Commits: 1}}}
+			db := pruneTable{pagesAfterID: onePage, readErr: c.readErr, writeErr: c.writeErr}
+			removed, err := db.prune(c.olderThan)
+			wantError(t, "PruneFences", err, c.wantErr)
+			wantSame(t, "rows removed", removed, 0)
+			db.wantStatements(t, c.wantStatements...)
+		})
 	}
 }
 
@@ -197,7 +251,7 @@ func TestFenceLocksRowsInOneOrder(t *testing.T) {
 	b := holdWithToken(t, "b", 10)
 	var accepted error // no error
 	db.wantFence(t, groupOf(a, b), "ledger", accepted)
-	forward := db.written
+	forward := db.written // the rows of the last call only
 	db.wantFence(t, groupOf(b, a), "ledger", accepted)
 	backward := db.written
 	if len(forward) != 2 || !slices.Equal(forward, backward) {

@@ -16,46 +16,48 @@ type followFunc func(context.Context) (bool, error)
 
 func (f followFunc) Follow(ctx context.Context) (bool, error) { return f(ctx) }
 
-// While a provider holds a lock, it regularly calls its Follower, which checks whether the address leads to a new
+// While a provider holds a lock, it calls its Follower every 20 s, which checks whether the address leads to a new
 // primary. Repeated failures make these checks rarer, and a refused login makes them much rarer, so that the account
 // is not locked. No failure ends the hold.
 func TestFollowingBacksOffAndRecovers(t *testing.T) {
-	const (
-		interval    = 20 * time.Second // followInterval
-		longest     = 80 * time.Second // maxFollowInterval
-		afterDenial = time.Hour        // deniedInterval
-	)
-	synctest.Test(t, func(t *testing.T) {
-		results := make(chan error)
-		f := new(fakeBackend)
-		e := f.engine(t, func(c *Config) {
-			c.Follower = followFunc(func(context.Context) (moved bool, err error) { return false, <-results })
-		})
-		h := acquire(t, f.lock(e, "x"))
+	const usual = 20 * time.Second
+	refusedLogin := errclass.New(core.Denied, errDown, "")
+	for name, c := range map[string]struct {
+		results      []error       // of the checks so far; nil is a success
+		wantInterval time.Duration // until the next check
+	}{
+		"the first check":               {results: nil, wantInterval: usual},
+		"a success changes nothing":     {results: []error{nil}, wantInterval: usual},
+		"one failure changes nothing":   {results: []error{nil, errDown}, wantInterval: usual},
+		"a second failure doubles":      {results: []error{errDown, errDown}, wantInterval: 2 * usual},
+		"a third failure doubles again": {results: []error{errDown, errDown, errDown}, wantInterval: 4 * usual},
+		"four times is the limit":       {results: []error{errDown, errDown, errDown, errDown}, wantInterval: 4 * usual},
+		"a success resets the interval": {results: []error{errDown, errDown, errDown, nil}, wantInterval: usual},
+		"a success resets the count":    {results: []error{errDown, errDown, nil, errDown}, wantInterval: usual},
+		"an hour after a refused login": {results: []error{errDown, refusedLogin}, wantInterval: time.Hour},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				results := make(chan error) // A send blocks until the engine calls the Follower.
+				f := new(fakeBackend)
+				e := f.engine(t, func(cfg *Config) {
+					cfg.Follower = followFunc(func(context.Context) (moved bool, err error) { return false, <-results })
+				})
+				h := acquire(t, f.lock(e, "x"))
+				for _, result := range c.results {
+					results <- result
+				}
 
-		for i, check := range []struct {
-			wantAfter time.Duration // since the previous check
-			result    error
-		}{
-			{wantAfter: interval, result: nil},
-			{wantAfter: interval, result: errDown},
-			{wantAfter: interval, result: errDown},     // One failure changes nothing.
-			{wantAfter: 2 * interval, result: errDown}, // Each further one doubles the interval,
-			{wantAfter: longest, result: errDown},
-			{wantAfter: longest, result: nil},      // up to the limit.
-			{wantAfter: interval, result: errDown}, // The success has reset the interval.
-			{wantAfter: interval, result: errclass.New(core.Denied, errDown, "")},
-			{wantAfter: afterDenial, result: nil},
-		} {
-			start := time.Now()
-			results <- check.result // This blocks until the engine calls the Follower.
-			jitter := check.wantAfter / 4
-			if took := time.Since(start); took < check.wantAfter || took > check.wantAfter+jitter {
-				t.Fatalf("check %d came after %v, want %v and up to %v of jitter", i, took, check.wantAfter, jitter)
-			}
-		}
-		wantSame(t, "the error of the hold", h.Err(), nil)
-	})
+				start := time.Now()
+				results <- nil               // the next check
+				jitter := c.wantInterval / 4 // The engine adds up to a quarter at random.
+				if took := time.Since(start); took < c.wantInterval || took > c.wantInterval+jitter {
+					t.Errorf("the next check came after %v, want %v and up to %v of jitter", took, c.wantInterval, jitter)
+				}
+				wantSame(t, "the error of the hold", h.Err(), nil)
+			})
+		})
+	}
 }
 
 // An idle provider does not call its Follower, which checks whether the address leads to a new primary. An acquire
@@ -71,7 +73,8 @@ func TestOnlyAProviderInUseFollows(t *testing.T) {
 			})
 		})
 
-		// At the first acquire the provider is new, so no check is due. Each later one finds a check overdue.
+		// A check is due about 20 s after the provider has opened, or after the last check. So the first acquire starts
+		// none, and each later one, after an idle hour, starts one.
 		for _, wantChecks := range []int64{0, 1, 2} {
 			start := time.Now()
 			h := acquire(t, f.lock(e, "x"))
@@ -89,7 +92,7 @@ func TestOnlyAProviderInUseFollows(t *testing.T) {
 func TestAMoveRenewsLongLeasesAtOnce(t *testing.T) {
 	const (
 		longLease    = time.Hour                // Its first regular renewal is many minutes away.
-		firstCheckBy = 20 * time.Second * 5 / 4 // followInterval, and up to a quarter of jitter
+		firstCheckBy = 20 * time.Second * 5 / 4 // The engine calls the Follower after 20 s, plus up to a quarter.
 	)
 	for _, moved := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -104,8 +107,11 @@ func TestAMoveRenewsLongLeasesAtOnce(t *testing.T) {
 			f.mu.Unlock()
 
 			took := lostAfter(t, h, time.Now())
-			if lostAtTheCheck := took <= firstCheckBy; lostAtTheCheck != moved {
-				t.Errorf("moved: %t; the hold was lost after %v, want within %v only after a move", moved, took, firstCheckBy)
+			if moved && took > firstCheckBy {
+				t.Errorf("after a move, the hold was lost after %v, want at most %v", took, firstCheckBy)
+			}
+			if !moved && took <= firstCheckBy {
+				t.Errorf("without a move, the hold was lost after %v, want more than %v", took, firstCheckBy)
 			}
 		})
 	}

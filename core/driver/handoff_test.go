@@ -46,13 +46,10 @@ func runHandoffs(t *testing.T, limit Handoff, waiters int, holdTime time.Duratio
 // times in a row. Fencing tokens still grow from each hold to the next.
 func TestLocalHandoff(t *testing.T) {
 	const (
-		count          = 4
-		holdsPerGrant  = 1 + count // the server's grant, and its hand-offs
-		fullRuns       = 2         // of holdsPerGrant holds
-		holdsInLastRun = 2
-		waiters        = fullRuns*holdsPerGrant + holdsInLastRun - 1 // all but the first holder
-		wantReleases   = fullRuns + 1                                // one at the end of each run
-		holdTime       = 0
+		count        = 4  // So one grant of the server serves 5 holds.
+		waiters      = 11 // With the first holder, that makes 12 holds.
+		wantReleases = 3  // after the 5th, the 10th and the last hold
+		holdTime     = 0
 	)
 	synctest.Test(t, func(t *testing.T) {
 		tokens, releases := runHandoffs(t, Handoff{Count: count, For: time.Hour}, waiters, holdTime)
@@ -87,22 +84,22 @@ func TestLocalHandoffIsBoundedInTime(t *testing.T) {
 func TestLocalHandoffEndsWithTheTokensInReserve(t *testing.T) {
 	const (
 		grants        = 2
-		holdsPerGrant = 1 + fakeSpareTokens
+		holdsPerGrant = 1 + fakeSpareTokens      // The fake server reserves 5 further tokens with each grant.
 		waiters       = grants*holdsPerGrant - 1 // all but the first holder
 		holdTime      = 0
 	)
 	synctest.Test(t, func(t *testing.T) {
 		generous := Handoff{Count: 100, For: time.Hour}
 		_, releases := runHandoffs(t, generous, waiters, holdTime)
-		wantSame(t, "releases at the server", releases, grants)
+		wantSame(t, "releases at the server", releases, grants) // one when the tokens of each grant are used up
 	})
 }
 
 // A hold that was handed off within the process has its lease renewed like any other, and so outlasts several leases.
 func TestLeaseIsRenewedAfterAHandoff(t *testing.T) {
 	const (
-		waiters  = fakeSpareTokens // A grant of the fake server allows that many hand-offs.
-		holdTime = 3 * leaseDuration
+		waiters  = fakeSpareTokens   // A grant of the fake server allows that many (5) hand-offs.
+		holdTime = 3 * leaseDuration // The fake server's lease is 10 s.
 	)
 	synctest.Test(t, func(t *testing.T) {
 		// Each waiter keeps the lock for holdTime, and runHandoffs fails the test if its hold is lost meanwhile.

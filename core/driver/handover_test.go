@@ -2,7 +2,6 @@ package driver
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -115,30 +114,32 @@ func TestReleaseClaimsForTheNextWaiter(t *testing.T) {
 
 // A waiter gives up while the holder's release, which also claims the lock for that waiter, is in flight. The waiter
 // returns at once. The engine releases the unused claim, with a retry if necessary, so the next waiter need not
-// wait for its lease to expire.
+// wait for its lease (leaseDuration, 10 s) to expire.
 func TestClaimForACancelledWaiterIsReleased(t *testing.T) {
 	const releaseOfUnusedClaim = 2 // The holder's release is the first.
-	for _, resultOfThatRelease := range []error{nil, errDown} {
-		synctest.Test(t, func(t *testing.T) {
-			s := newHolderWithTwoWaiters(t)
-			s.backend.onRelease = func(context.Context) error {
-				if s.backend.releases == releaseOfUnusedClaim {
-					return resultOfThatRelease
+	for name, resultOfThatRelease := range map[string]error{"at the first attempt": nil, "with a retry": errDown} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newHolderWithTwoWaiters(t)
+				s.backend.onRelease = func(context.Context) error {
+					if s.backend.releases == releaseOfUnusedClaim {
+						return resultOfThatRelease
+					}
+					return nil
 				}
-				return nil
-			}
-			start := time.Now()
-			go s.holder.Release(t.Context())
-			synctest.Wait() // The fake server is slow, so the request is still in flight.
+				start := time.Now()
+				go s.holder.Release(t.Context())
+				synctest.Wait() // The fake server takes a second, so the request is still in flight.
 
-			s.cancelFirstWaiter()
-			wantSame(t, "the handle of the cancelled waiter", <-s.firstWaiter, nil) // Its Acquire has failed.
-			wantSame(t, "the time until the cancelled waiter returns", time.Since(start), 0)
+				s.cancelFirstWaiter()
+				wantSame(t, "the handle of the cancelled waiter", <-s.firstWaiter, nil) // Its Acquire has failed.
+				wantSame(t, "the time until the cancelled waiter returns", time.Since(start), 0)
 
-			s.wantServedInOrder(t, s.secondWaiter)
-			if took := time.Since(start); took >= leaseDuration {
-				t.Errorf("the next waiter was served after %v, want less than the lease of %v", took, leaseDuration)
-			}
+				s.wantServedInOrder(t, s.secondWaiter)
+				if took := time.Since(start); took >= leaseDuration {
+					t.Errorf("the next waiter was served after %v, want less than the lease of %v", took, leaseDuration)
+				}
+			})
 		})
 	}
 }
@@ -159,23 +160,30 @@ func TestCloseDuringAHandoverLeavesNoClaim(t *testing.T) {
 // If the request that releases a lock and claims it for the next waiter fails, Release returns the error of the
 // release. The waiters still get the lock, in order.
 func TestHandoverReportsTheErrorOfTheRelease(t *testing.T) {
-	for _, failure := range []error{core.ErrLost, errDown} {
-		synctest.Test(t, func(t *testing.T) {
-			s := newHolderWithTwoWaiters(t)
-			s.backend.onRelease = func(context.Context) error {
-				if s.backend.releases > 1 { // Only the first release fails.
-					return nil
-				}
-				if errors.Is(failure, core.ErrLost) {
-					clear(s.backend.owners) // The server no longer has the hold.
-				}
-				return failure
+	synctest.Test(t, func(t *testing.T) {
+		s := newHolderWithTwoWaiters(t)
+		s.backend.onRelease = func(context.Context) error {
+			if s.backend.releases == 1 { // Only the first release fails.
+				return errDown
 			}
+			return nil
+		}
 
-			wantError(t, "Release", s.holder.Release(t.Context()), failure)
-			s.wantServedInOrder(t, s.firstWaiter, s.secondWaiter)
-		})
-	}
+		wantError(t, "Release", s.holder.Release(t.Context()), errDown)
+		s.wantServedInOrder(t, s.firstWaiter, s.secondWaiter)
+	})
+}
+
+// If the request that releases a lock and claims it for the next waiter finds that the server no longer has the hold,
+// Release returns ErrLost. The waiters still get the lock, in order.
+func TestHandoverReportsALostHold(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newHolderWithTwoWaiters(t)
+		clear(s.backend.owners) // The server forgets the hold.
+
+		wantError(t, "Release", s.holder.Release(t.Context()), core.ErrLost)
+		s.wantServedInOrder(t, s.firstWaiter, s.secondWaiter)
+	})
 }
 
 // A busyLock is the lock "a" of a process that always has a holder and often a waiter. Its hand-overs take no time.
@@ -256,15 +264,27 @@ func (b *busyLock) passOn(t *testing.T, n int) (freeFor time.Duration) {
 	return freeFor
 }
 
+// makeChain hands the lock over count times, and returns when the first hand-over has the given age. The others come
+// halfway, so that a test can tell from which one the age counts. The test ends if the lock is ever free meanwhile.
+func (b *busyLock) makeChain(t *testing.T, count int, age time.Duration) {
+	t.Helper()
+	freeFor := b.passOn(t, 1)
+	time.Sleep(age / 2)
+	freeFor += b.passOn(t, count-1)
+	time.Sleep(age - age/2)
+	wantSame(t, "the time free within the chain", freeFor, 0)
+}
+
+// freeTimeAtNextRelease hands the lock over once, and returns for how long it was free.
+func (b *busyLock) freeTimeAtNextRelease(t *testing.T) time.Duration {
+	t.Helper()
+	return b.passOn(t, 1)
+}
+
 // A process that passes a lock from waiter to waiter never leaves it free, so a process that polls would starve.
-// Once such a chain of hand-overs has both 8 links and an age of 100 ms, the next release therefore leaves the lock
-// free for 5 ms, and a new chain begins.
+// Once such a chain has both 8 hand-overs and an age of 100 ms, the next release therefore leaves the lock free for 5 ms.
 func TestAChainEndsAfterItsCountAndItsTime(t *testing.T) {
-	const (
-		maxCount = 8                      // chainCount
-		maxAge   = 100 * time.Millisecond // chainTime
-		pause    = 5 * time.Millisecond   // chainPause
-	)
+	const maxCount, maxAge, pause = 8, 100 * time.Millisecond, 5 * time.Millisecond
 	for name, c := range map[string]struct {
 		count     int
 		age       time.Duration
@@ -276,24 +296,29 @@ func TestAChainEndsAfterItsCountAndItsTime(t *testing.T) {
 		"just long and old enough": {count: maxCount, age: maxAge, wantPause: pause},
 		"longer, and old enough":   {count: maxCount + 1, age: maxAge, wantPause: pause},
 	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				lock := newBusyLock(t)
+				time.Sleep(time.Second) // The age counts from the first hand-over, so this time does not matter.
+				lock.makeChain(t, c.count, c.age)
+				wantSame(t, "the time free at the next release", lock.freeTimeAtNextRelease(t), c.wantPause)
+			})
+		})
+	}
+}
+
+// After a chain of at least 8 hand-overs within one process and 100 ms, a release leaves the lock free for 5 ms, so
+// that other processes get a chance. Then a new chain begins, which has the same limits.
+func TestANewChainBeginsAfterThePause(t *testing.T) {
+	const maxCount, maxAge, pause = 8, 100 * time.Millisecond, 5 * time.Millisecond
+	for _, count := range []int{maxCount, maxCount + 1} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBusyLock(t)
-			time.Sleep(time.Second) // The age counts from the first hand-over, so this time does not matter.
-			checkChain := func() {
-				// Make count hand-overs, spread over the age. passOn returns for how long the lock was free.
-				freeFor := b.passOn(t, 1)
-				time.Sleep(c.age / 2)
-				freeFor += b.passOn(t, c.count-1)
-				time.Sleep(c.age - c.age/2)
-				wantSame(t, name+": the time free within the chain", freeFor, 0)
+			lock := newBusyLock(t)
+			lock.makeChain(t, count, maxAge)
+			wantSame(t, "the time free after the first chain", lock.freeTimeAtNextRelease(t), pause)
 
-				wantSame(t, name+": the time free at the next release", b.passOn(t, 1), c.wantPause)
-			}
-
-			checkChain()
-			if c.wantPause > 0 {
-				checkChain() // The new chain has the same limits.
-			}
+			lock.makeChain(t, count, maxAge) // It fails the test if a pause comes early.
+			wantSame(t, "the time free after the second chain", lock.freeTimeAtNextRelease(t), pause)
 		})
 	}
 }
@@ -308,8 +333,9 @@ func lockAfterLongChain(t *testing.T) *busyLock {
 	return b
 }
 
-// After a long chain of hand-overs within one process, a release leaves the lock free for chainPause. Another process
-// that polls can take the lock until the last moment of that pause. The waiters of the first process follow in order.
+// After a long chain of hand-overs within one process, a release leaves the lock free for chainPause (5 ms). Another
+// process that polls can take the lock until the last moment of that pause. The waiters of the first process follow
+// in order.
 func TestAPollerGetsInAtTheEndOfAChain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		lock := lockAfterLongChain(t) // It is held, and its next release ends the chain.
@@ -338,7 +364,7 @@ func TestAPollerGetsInAtTheEndOfAChain(t *testing.T) {
 // After a long chain of hand-overs within one process, the next waiter pauses to give other processes a chance.
 // If its deadline passes in that pause, it fails as for a held lock, and the waiter behind it does not pause again.
 func TestThePauseOfAChainEndsWithItsWaiter(t *testing.T) {
-	const timeout = chainPause / 5 // of the first waiter; it runs out in the pause
+	const timeout = time.Millisecond // of the first waiter; it runs out in the pause, which lasts 5 ms
 	synctest.Test(t, func(t *testing.T) {
 		lock := lockAfterLongChain(t) // It is held, and its next release ends the chain.
 		ctx, cancel := context.WithTimeout(t.Context(), timeout)
@@ -387,10 +413,9 @@ func TestNoPauseFollowsAFailedRelease(t *testing.T) {
 	})
 }
 
-// Goroutines of one process hold a lock in turn, with or without LocalHandoff. No hold keeps its predecessor in
-// memory, and no lease is renewed after the last release.
+// Goroutines of one process hold a lock in turn, with or without LocalHandoff. No lease is renewed after the last release.
 func TestAReleasedHoldIsNotRenewedAfterAHandover(t *testing.T) {
-	const holders, holdTime = 3, time.Second // All holds end before the first renewal of a 10 s lease is due.
+	const holders, holdTime = 3, time.Second // All end before the first renewal, at a third of leaseDuration (10 s).
 	for name, limit := range map[string]Handoff{"without LocalHandoff": {}, "with LocalHandoff": {Count: 1, For: time.Hour}} {
 		synctest.Test(t, func(t *testing.T) {
 			f := &fakeBackend{}
@@ -401,12 +426,6 @@ func TestAReleasedHoldIsNotRenewedAfterAHandover(t *testing.T) {
 				all.Go(func() {
 					h := acquire(t, f.lock(e, "a"))
 					time.Sleep(holdTime)
-
-					// A hand-off passes the previous hold's lease in a link, which the new hold must empty when it begins.
-					fromPredecessor := h.(*handle).hold.link // nil without a hand-off
-					if fromPredecessor != nil && fromPredecessor.lease != nil {
-						t.Errorf("%s: the hold still refers to its predecessor's lease, and so keeps that hold in memory", name)
-					}
 					_ = h.Release(t.Context())
 				})
 			}
@@ -416,6 +435,30 @@ func TestAReleasedHoldIsNotRenewedAfterAHandover(t *testing.T) {
 			if at := f.renewals(start); len(at) > 0 {
 				t.Errorf("%s: renewals at %v, want none", name, at)
 			}
+		})
+	}
+}
+
+// A hold that follows another in the same process may get its predecessor's lease through the field link. It must empty
+// that field when it begins, or a busy lock would keep all its former holds in memory.
+func TestAHoldDoesNotKeepItsPredecessorInMemory(t *testing.T) {
+	const holders = 3
+	for name, limit := range map[string]Handoff{"without LocalHandoff": {}, "with LocalHandoff": {Count: 1, For: time.Hour}} {
+		synctest.Test(t, func(t *testing.T) {
+			f := &fakeBackend{}
+			e := f.engine(t, func(c *Config) { c.LocalHandoff = limit })
+			var all sync.WaitGroup
+			for range holders {
+				all.Go(func() {
+					h := acquire(t, f.lock(e, "a"))
+					time.Sleep(time.Second) // Meanwhile the others queue up.
+					if link := h.(*handle).hold.link; link != nil && link.lease != nil {
+						t.Errorf("%s: the hold still refers to its predecessor's lease", name)
+					}
+					_ = h.Release(t.Context())
+				})
+			}
+			all.Wait()
 		})
 	}
 }

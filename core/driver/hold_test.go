@@ -71,7 +71,7 @@ func TestInterruptedReleaseContinuesInTheBackground(t *testing.T) {
 			t.Fatal("the fake released the lock although it did not reply")
 		}
 
-		time.Sleep(leaseDuration - timeout) // After the lease, another request would be of no use.
+		time.Sleep(leaseDuration - timeout) // until the lease of 10 s ends, after which a request would be of no use
 		synctest.Wait()
 		if f.releases < 2 {
 			t.Errorf("the backend got %d releases, want the caller's and at least one more", f.releases)
@@ -307,26 +307,25 @@ func TestEvents(t *testing.T) {
 	})
 }
 
-// When a renewal or a release fails, the caller's error and the observer's events wrap the original cause.
-func TestErrorsAndEventsHaveTheCause(t *testing.T) {
-	// acquireObserved acquires the lock "a". errorIn returns the error in the last event of a type.
-	acquireObserved := func(t *testing.T, f *fakeBackend) (h core.Handle, errorIn func(core.EventType) error) {
-		var mu sync.Mutex
-		errs := map[core.EventType]error{}
-		e := f.engine(t, onEachEvent(func(ev core.Event) {
-			mu.Lock()
-			defer mu.Unlock()
-			errs[ev.Type] = ev.Err
-		}))
-		return acquire(t, f.lock(e, "a")), func(event core.EventType) error {
-			synctest.Wait()
-			mu.Lock()
-			defer mu.Unlock()
-			return errs[event]
-		}
+// acquireObserved acquires the lock "a" on a new engine. errorIn returns the error in the last event of a type.
+func acquireObserved(t *testing.T, f *fakeBackend) (h core.Handle, errorIn func(core.EventType) error) {
+	var mu sync.Mutex
+	errs := map[core.EventType]error{}
+	e := f.engine(t, onEachEvent(func(ev core.Event) {
+		mu.Lock()
+		defer mu.Unlock()
+		errs[ev.Type] = ev.Err
+	}))
+	return acquire(t, f.lock(e, "a")), func(event core.EventType) error {
+		synctest.Wait()
+		mu.Lock()
+		defer mu.Unlock()
+		return errs[event]
 	}
+}
 
-	// Renewals fail until the lease has run out.
+// When renewals fail until the lease has run out, the errors in the observer's events wrap the backend's error.
+func TestErrorsAndEventsHaveTheCause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, errorIn := acquireObserved(t, &fakeBackend{onRenew: func(context.Context, int) error { return errDown }})
 		defer h.Release(t.Context())
@@ -334,18 +333,22 @@ func TestErrorsAndEventsHaveTheCause(t *testing.T) {
 		wantError(t, "the error in EventRenewFailed", errorIn(core.EventRenewFailed), errDown)
 		wantError(t, "the error in EventLost", errorIn(core.EventLost), errDown)
 	})
+}
 
-	// The backend fails a release.
+// When the backend fails a release, the error names the operation and the lock, and wraps the backend's error.
+func TestTheErrorOfAReleaseNamesTheLockAndTheCause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h, _ := acquireObserved(t, &fakeBackend{onRelease: func(context.Context) error { return errDown }})
-		err := h.Release(t.Context())
+		f := &fakeBackend{onRelease: func(context.Context) error { return errDown }}
+		err := acquire(t, f.lock(f.defaultEngine(t), "a")).Release(t.Context())
 		var typed *core.Error
 		if !errors.As(err, &typed) || typed.Op != "release" || typed.Name != "a" || !errors.Is(err, errDown) {
 			t.Errorf("Release: %v, want an *Error that names the lock and the cause", err)
 		}
 	})
+}
 
-	// The caller cancels a release that hangs.
+// When the caller cancels a release that hangs, both the caller and the observer get the context's error.
+func TestACancelledReleaseReportsTheCancellation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, errorIn := acquireObserved(t, &fakeBackend{onRelease: neverReply})
 		ctx, cancel := context.WithCancel(t.Context())
@@ -386,8 +389,8 @@ func TestALaterReleaseIsBoundedByItsOwnContext(t *testing.T) {
 	})
 }
 
-// A failed Release returns the backend's error, or that of the caller's context. Neither is turned into
-// ErrUnavailable, which the engine adds only when its own timeout runs out.
+// A failed Release returns the backend's error. That is not turned into ErrUnavailable, which the engine adds only
+// when its own timeout runs out.
 func TestFailedReleaseReturnsTheBackendError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		failing := &fakeBackend{onRelease: func(context.Context) error { return errDown }}
@@ -395,10 +398,16 @@ func TestFailedReleaseReturnsTheBackendError(t *testing.T) {
 		if err := h.Release(t.Context()); !errors.Is(err, errDown) || errors.Is(err, core.ErrUnavailable) {
 			t.Errorf("Release: %v, want only the backend's error", err)
 		}
+	})
+}
 
+// If the caller's deadline passes before the server replies, Release returns the context's error. That is not turned
+// into ErrUnavailable, which the engine adds only when its own timeout, 5 s by default, runs out.
+func TestReleasePastTheCallersDeadlineIsNotUnavailable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		silent := &fakeBackend{onRelease: neverReply}
-		h = acquire(t, silent.lockOnNewEngine(t))
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second) // shorter than the engine's timeout
+		h := acquire(t, silent.lockOnNewEngine(t))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := h.Release(ctx); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, core.ErrUnavailable) {
 			t.Errorf("Release: %v, want only the context's error", err)

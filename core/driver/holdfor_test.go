@@ -38,7 +38,7 @@ func (f *fakeBackend) claimerForHoldFor() *fixedTimeClaimer {
 }
 
 // core.HoldFor keeps a lock for a fixed time, by asking the backend for a lease of that length. The lease is rounded
-// up to whole milliseconds, and to MinLease.
+// up to whole milliseconds, and to at least MinLease (100 ms).
 func TestHoldForRoundsItsTimeUp(t *testing.T) {
 	const tooLong = 2 * time.Hour // The fake backend rejects a lease of more than an hour.
 	for _, c := range []struct {
@@ -94,11 +94,12 @@ func TestHoldForRenewsOnlyALeaseThatWouldEndTooEarly(t *testing.T) {
 // their loss. A lock from core.HoldFor has no holder that could notice, so HoldFor waits longer by its own time.
 func TestHoldForPausesLongerByItsTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const holdTime = leaseDuration
+		const holdTime = 10 * time.Second
 		primary := newlyPromotedPrimary()
-		e := primary.open(t) // an engine with the option Failover, whose pause is testPause
+		e := primary.open(t) // an engine with the option Failover, whose pause is testPause (20 s)
 		claimer := primary.claimerForHoldFor()
-		l := e.newRefWithoutClose().NewLock("a", claimer) // through a Ref, as a real provider makes its locks
+		provider := e.newRefWithoutClose() // A real provider makes its locks through such a reference to its engine.
+		l := provider.NewLock("a", claimer)
 		start := time.Now()
 		wantSame(t, "the error of HoldFor", core.HoldFor(t.Context(), l, holdTime), nil)
 		wantSame(t, "the wait", time.Since(start), testPause+holdTime)
