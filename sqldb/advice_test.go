@@ -11,16 +11,24 @@ type sqliteCodeError int
 func (sqliteCodeError) Error() string { return "refused" }
 func (c sqliteCodeError) Code() int   { return int(c) }
 
-// A process that may not create the table, such as one that only lists locks, gets advice that it can follow.
+// A process that may not create the table, such as one that only lists locks, finds none. The error gives advice that it can follow.
 func TestAdviceFitsAReader(t *testing.T) {
-	const sqliteReadOnly = sqliteCodeError(8) // SQLITE_READONLY
+	const advice = "this process creates no table; take a lock in one that does"
 	reader := &database{table: table{dialect: SQLite, create: false, named: SQLite.statements("locks", "")}}
-	for cause, advice := range map[error]string{
-		errNoTable:     "this process creates no table; take a lock in one that does",
-		sqliteReadOnly: "-wal and -shm", // Even a reader must be able to write to these files.
-	} {
-		if err := reader.explain(cause); !strings.Contains(err.Error(), advice) {
-			t.Errorf("%q lacks %q", err, advice)
-		}
+	if err := reader.explain(errNoTable); !strings.Contains(err.Error(), advice) {
+		t.Errorf("%q lacks %q", err, advice)
+	}
+}
+
+// SQLite needs write access even for a process that only reads. When SQLite reports a read-only file, the error says so.
+func TestAReaderOfSQLiteIsToldThatItMustWrite(t *testing.T) {
+	const (
+		sqliteReadOnly = sqliteCodeError(8) // SQLITE_READONLY
+		advice         = "see that the directory exists, and that this user may write to it, to the file, " +
+			"and to the files beside it that end in -wal and -shm; a process that only reads needs the same"
+	)
+	reader := &database{table: table{dialect: SQLite, create: false, named: SQLite.statements("locks", "")}}
+	if err := reader.explain(sqliteReadOnly); !strings.Contains(err.Error(), advice) {
+		t.Errorf("%q lacks %q", err, advice)
 	}
 }

@@ -9,22 +9,29 @@ import (
 	"time"
 )
 
-// With a *sql.DB of one connection, Exhausted tells the user that other code of the program keeps that connection.
-// It must not blame the program while the store itself has the connection.
-func TestOnlyOtherCodeExhaustsThePool(t *testing.T) {
+// Exhausted tells the user that other code of the program keeps all connections of the *sql.DB. It must not blame the
+// program while the store itself is logging in on the only connection.
+func TestTheStoresOwnLoginDoesNotExhaustThePool(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const limit = 1
 		server := &fakeServer{login: time.Second}
-		s, db := openStore(t, server, limit)
+		s, _ := openStore(t, server, limit)
 		time.AfterFunc(server.login/2, func() {
 			if err := s.Exhausted(); err != nil {
 				t.Errorf("while the store logs in: %v", err)
 			}
 		})
 		openConnection(t, s) // The check above runs halfway through this login.
+	})
+}
 
-		// The program takes the connection. For passingTime after its last reply, the store cannot tell that from
-		// a connection that is on its way to the store's own next request.
+// Exhausted tells the user that other code of the program keeps the only connection of the *sql.DB. It says so only from
+// passingTime (100 ms) after the store's last reply, because until then the connection may be on its way to the store's next request.
+func TestOnlyOtherCodeExhaustsThePool(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const limit = 1
+		s, db := openStore(t, &fakeServer{login: time.Second}, limit)
+		openConnection(t, s) // This is the store's last reply.
 		programTakesConns(t, db, limit)
 		if err := s.Exhausted(); err != nil {
 			t.Errorf("directly after a reply: %v", err)
@@ -67,7 +74,7 @@ func TestTheLimitHoldsWhileTheServerReplies(t *testing.T) {
 		allowed := limit + 1 // The store adds one for the renewals of its lock.
 		queries := 2 * limit // of the program, in each burst
 		if limit == providerOwnsPool {
-			allowed = ownConns // the fixed limit of such a pool
+			allowed = ownConns // 16, the fixed limit of such a pool
 			queries = 0        // The program has no access to these connections.
 		}
 		server := &fakeServer{login: 100 * time.Millisecond, reply: 10 * time.Millisecond}
@@ -88,7 +95,7 @@ func TestTheLimitHoldsWhileTheServerReplies(t *testing.T) {
 			}
 			wantConcurrentReplies(t, s, storeRequests)
 			program.Wait()
-			time.Sleep(spareTime * 3 / 4) // Idle connections stay open for spareTime, so the next burst finds them.
+			time.Sleep(spareTime * 3 / 4) // Idle connections stay open for spareTime (2 s), so the next burst finds them.
 		}
 
 		// Whether the last connection is needed depends on the order of goroutines at one instant.
@@ -105,10 +112,10 @@ func TestTheLimitHoldsWhileTheServerReplies(t *testing.T) {
 // so a later request gets the connection.
 func TestASlowLoginOutlastsItsRequest(t *testing.T) {
 	forEachConnLimit(t, []int{providerOwnsPool, noLimit, 2}, func(t *testing.T, limit int) {
-		const timeouts = 2 // requests that give up during the first login, each after requestTimeout
+		const timeouts = 2 // requests that give up during the first login, each after requestTimeout (5 s)
 		server := &fakeServer{
-			login: timeouts*requestTimeout + time.Second, // ends a second into the next request
-			reply: requestTimeout - 2*time.Second,        // then comes a second before that request would give up
+			login: timeouts*requestTimeout + time.Second, // 11 s: it ends 1 s into the third request
+			reply: requestTimeout - 2*time.Second,        // 3 s: it comes 4 s into that request, and so in time
 		}
 		s, _ := openStore(t, server, limit)
 		reserveConnForRenewals(t, s)
@@ -117,11 +124,11 @@ func TestASlowLoginOutlastsItsRequest(t *testing.T) {
 	})
 }
 
-// Logins that began during an outage hang until loginTimeout, even when the server is back. The first request of a lock's holder
-// after the outage must not wait for them: it gets its reply within the much shorter requestTimeout.
+// Logins that began during an outage hang for 30 s, even when the server is back. The first request of a lock's holder
+// after the outage must not wait for them: it gets its reply within the 5 s that each request of this test waits.
 func TestALoginToADeadServerDoesNotDelayRecovery(t *testing.T) {
 	forEachConnLimit(t, []int{providerOwnsPool, noLimit, 1, 2}, func(t *testing.T, limit int) {
-		const requestsInOutage = ownConns + 4 // more than ownConns, the most logins that any pool begins at once
+		const requestsInOutage = ownConns + 4 // more than ownConns (16), the most logins that any pool begins at once
 		server := &fakeServer{login: time.Millisecond, reply: time.Millisecond}
 		s, _ := openStore(t, server, limit)
 		reserveConnForRenewals(t, s)
@@ -145,10 +152,10 @@ func sendFailingRequestsFor(t *testing.T, s *Store, length time.Duration) {
 }
 
 // The store does not flood a server that does not reply. However many requests wait, and however high the limit of connections
-// is, it begins at most ownConns logins at once, and then one more each second.
+// is, it begins at most ownConns (16) logins at once, and then one more each second.
 func TestADeadServerGetsALoginASecond(t *testing.T) {
 	forEachConnLimit(t, []int{providerOwnsPool, noLimit, 4, 200}, func(t *testing.T, limit int) {
-		const outage = loginTimeout - requestTimeout // No login times out, which would make room for another.
+		const outage = loginTimeout - requestTimeout // 30 s - 5 s, so that no login times out and makes room for another
 		server := deadServer()
 		s, _ := openStore(t, server, limit)
 		sendFailingRequestsFor(t, s, outage)
@@ -174,7 +181,7 @@ func TestHungLoginsTakeNothingFromTheProgram(t *testing.T) {
 				const limit = 4
 				server := deadServer()
 				s, db := openStore(t, server, limit)
-				sendFailingRequestsFor(t, s, 2*requestTimeout) // Their logins go on hanging, until loginTimeout.
+				sendFailingRequestsFor(t, s, 2*requestTimeout) // 10 s; each of their logins hangs for loginTimeout (30 s).
 
 				// The server is back. The test fails here unless the program gets its whole limit beside the hung logins.
 				server.dead.Store(false)
@@ -201,7 +208,7 @@ func (d unabortableDriver) Connect(context.Context) (driver.Conn, error) {
 }
 
 // In an outage the store begins a login each second. If the driver cannot abort them, they pile up, so the store stops at
-// maxFetches, its limit for logins in progress. Close returns without waiting for them.
+// maxFetches (64), its limit for logins in progress. Close returns without waiting for them.
 func TestLoginsThatNeverEndAreBoundedAndDoNotBlockClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := deadServer()
@@ -212,21 +219,21 @@ func TestLoginsThatNeverEndAreBoundedAndDoNotBlockClose(t *testing.T) {
 	})
 }
 
-// A provider that makes its own connections gives up a login after loginTimeout, even if the driver cannot abort it. If that
+// A provider that makes its own connections gives up a login after loginTimeout (30 s), even if the driver cannot abort it. If that
 // login succeeds later, nobody can use its connection, so the provider closes it.
 func TestAnAbandonedLoginLeavesNoConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := &fakeServer{login: 2 * loginTimeout}
 		s, _ := openStore(t, unabortableDriver{fakeServer: server, test: t.Context()}, providerOwnsPool)
-		wantTimeoutsInARow(t, s, 1) // The request starts the login, and gives up long before loginTimeout.
+		wantTimeoutsInARow(t, s, 1) // The request starts the login, and times out after 5 s.
 		server.wantOpen(t, "during the login", 1)
 		time.Sleep(server.login)
 		server.wantOpen(t, "after the login", 0)
 	})
 }
 
-// On a *sql.DB without a limit a renewal can always log in, so a holder normally keeps no connection. A slow server leaves
-// no time for a login, so there the holder keeps one.
+// On a *sql.DB without a limit a renewal can always log in, so a holder normally keeps no connection. A server whose replies
+// take slowReply (500 ms) or longer leaves no time for a login. So the holder keeps one connection until the server is fast again.
 func TestPoolWithoutALimitReservesOnlyWhileTheServerIsSlow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := new(fakeServer)
@@ -242,7 +249,7 @@ func TestPoolWithoutALimitReservesOnlyWhileTheServerIsSlow(t *testing.T) {
 		} {
 			server.reply = step.reply
 			wantReply(t, s)
-			time.Sleep(spareTime) // A connection that is merely idle has gone back by then.
+			time.Sleep(spareTime) // After these 2 s, a connection that is merely idle has gone back.
 			synctest.Wait()
 			if kept := db.Stats().InUse; kept != step.wantKept {
 				t.Errorf("after a reply in %v the store keeps %d connections, want %d", step.reply, kept, step.wantKept)
@@ -289,7 +296,8 @@ func TestAnUnusedConnectionLeavesAFormerPrimary(t *testing.T) {
 		time.Sleep(server.login)
 		server.wantOpen(t, "before the failover", oldConns)
 
-		// The store learns of a new primary. No old connection can show that it leads there, so the next request must log in.
+		// The store learns of a new primary: PostgreSQL's timeline starts at 1, and each promotion raises it. An old connection
+		// must now prove by a query that it leads there. The fake server returns no rows, so the next request must log in.
 		s.address.conns.suspectAll(history{timeline: 2})
 		wantReply(t, s)
 		if n := server.logins.Load(); n != oldConns+1 {

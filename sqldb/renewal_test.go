@@ -100,7 +100,7 @@ func TestRenewalsGoFirst(t *testing.T) {
 func TestARenewalKeepsItsConnectionForItsWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		renewal := renewalContext(t)
-		// A waiting renewal begins a login of its own once the pool has had no reply for overdueAfter. The read takes
+		// A waiting renewal begins a login of its own once the pool has had no reply for overdueAfter (1 s). The read takes
 		// well over that time, so the second attempt is logging in when the read ends.
 		server := &fakeServer{reply: 2*overdueAfter + 100*time.Millisecond}
 		s, _ := openStore(t, server, providerOwnsPool)

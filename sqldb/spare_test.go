@@ -33,29 +33,33 @@ func sendBurst(t *testing.T, s *Store, n int) {
 	requests.Wait()
 }
 
-// A spare is an idle connection that the store keeps for spareTime. So repeated bursts need no further logins, and
-// connections go back to the *sql.DB once the load falls.
-func TestConnectionsAreReusedAndThenClosed(t *testing.T) {
+// The store keeps an idle connection for spareTime (2 s). So bursts of requests that follow each other sooner need no further logins.
+func TestRepeatedBurstsNeedNoLogins(t *testing.T) {
 	forEachConnLimit(t, []int{providerOwnsPool, noLimit}, func(t *testing.T, limit int) {
-		const pause = spareTime / 2
-		server, s := afterBurst(t, limit) // It has opened a connection for each of its requests.
+		server, s := afterBurst(t, limit) // It has logged in once for each of its burst (6) requests.
 		for range 5 {
-			time.Sleep(pause)
+			time.Sleep(spareTime / 2)
 			sendBurst(t, s, burst)
 		}
 		if n := server.logins.Load(); n != burst {
 			t.Errorf("%d logins, want only the %d of the first burst", n, burst)
 		}
+	})
+}
 
-		// A smaller burst keeps only some spares in use. The others go back to the *sql.DB, which by default leaves
-		// two (idleInDB) open and closes the rest.
-		const smallBurst = burst / 2
-		time.Sleep(pause)
-		sendBurst(t, s, smallBurst)
-		time.Sleep(pause)
-		server.wantOpen(t, "spareTime after the last full burst", smallBurst+idleInDB)
-		time.Sleep(pause)
-		server.wantOpen(t, "spareTime after the small burst", idleInDB)
+// When the load falls, the store keeps only the connections that it has used in the last spareTime (2 s). The others go back
+// to the *sql.DB, which by default leaves idleInDB (2) of them open and closes the rest.
+func TestConnectionsAreReusedAndThenClosed(t *testing.T) {
+	forEachConnLimit(t, []int{providerOwnsPool, noLimit}, func(t *testing.T, limit int) {
+		const stillUsed = 3
+		server, s := afterBurst(t, limit) // It leaves 6 idle connections.
+		time.Sleep(spareTime / 2)
+		sendBurst(t, s, stillUsed)
+
+		time.Sleep(spareTime / 2)
+		server.wantOpen(t, "spareTime after the first burst", stillUsed+idleInDB)
+		time.Sleep(spareTime / 2)
+		server.wantOpen(t, "spareTime after the second burst", idleInDB)
 	})
 }
 
@@ -105,7 +109,7 @@ func TestARestartFailsNoRequestOnASpare(t *testing.T) {
 }
 
 // The program's SetConnMaxLifetime applies to a connection only while the *sql.DB has it. So the store gives a connection
-// back after maxBorrowTime, even if requests never leave it idle for long.
+// back after maxBorrowTime (10 s), even if it is never idle for spareTime (2 s), after which it would go back anyway.
 func TestASpareInSteadyUseStillExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, s := afterBurst(t, noLimit)

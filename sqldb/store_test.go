@@ -66,9 +66,9 @@ func TestARefusedLoginDoesNotHideALostReply(t *testing.T) {
 }
 
 // Many records are renewed by one statement. MySQL refuses a statement that exceeds max_allowed_packet, so a statement
-// ends after batchSize records, or once it has maxBytes.
+// ends after batchSize (256) records, or once it has 512 KiB.
 func TestLargeRecordsGetShorterStatements(t *testing.T) {
-	const maxBytes = 512 << 10 // as in batches
+	const maxBytes = 512 << 10
 	for name, c := range map[string]struct {
 		records   int
 		bytesEach int

@@ -11,7 +11,11 @@ func TestNoTwoReadsOnMySQLHaveOneText(t *testing.T) {
 	plain := MySQL.statements("locks", "")
 	galera := MySQL.statements("locks", "")
 	galera.adaptToGalera()
-	reads := []string{plain.read, plain.lock, plain.list, plain.scan, plain.readMany(2), galera.read, mysqlIdentity, mysqlVariables([]string{"read_only"})}
+	reads := []string{
+		plain.read, plain.lock, plain.list, plain.scan, plain.readMany(2), // the queries of the table "locks"
+		galera.read,                                          // the variant for a Galera cluster
+		mysqlIdentity, mysqlVariables([]string{"read_only"}), // the queries about the server itself
+	}
 	for _, read := range reads {
 		first, _ := MySQL.prepare(read, nil)
 		second, _ := MySQL.prepare(read, nil)

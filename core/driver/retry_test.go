@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -25,34 +26,48 @@ func wantUnmarked(t *testing.T, what string, got, want error) {
 	}
 }
 
-// Retry, the engine's wait loop, tries again after an error that MayPass has marked as transient, as it does when the
-// lock is held. The same error without the mark ends the loop. The callback busy gets each new reason once.
+// Retry, the engine's wait loop, pauses and tries again after an error that MayPass has marked as transient, as it does
+// when the lock is held. The same error without the mark ends the loop.
 func TestRetryContinuesAfterTransientErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := new(fakeBackend).defaultEngine(t)
+		const shortestPause = 25 * time.Millisecond // The first is 50 ms by default, and jitter takes up to half off.
 		starting := fmt.Errorf("%w: it is starting", core.ErrUnavailable)
 		replies := []error{MayPass(starting), MayPass(starting), core.ErrNotAcquired, starting}
 		attempts := 0
-		try := func(context.Context) (Claim, error) {
+		start := time.Now()
+		_, err := new(fakeBackend).defaultEngine(t).Retry(t.Context(), nil /* no Waker */, nil /* busy */, func(context.Context) (Claim, error) {
 			attempts++
 			return nil, replies[attempts-1]
-		}
-		var reasons []error
-		busy := func(reason error) { reasons = append(reasons, reason) }
-		start := time.Now()
-		_, err := e.Retry(t.Context(), nil /* no Waker */, busy, try)
+		})
 
 		wantUnmarked(t, "Retry", err, starting)
 		wantSame(t, "attempts", attempts, len(replies))
-		if len(reasons) != 2 {
-			t.Fatalf("busy got %v, want the transient error and ErrNotAcquired, once each", reasons)
-		}
-		wantUnmarked(t, "the first reason", reasons[0], starting)
-		wantError(t, "the second reason", reasons[1], core.ErrNotAcquired)
-		shortestPause := e.cfg.Backstop.Min / 2 // the first polling interval, less the most that jitter takes off
 		if took := time.Since(start); took < shortestPause {
 			t.Errorf("Retry took %v, want a pause of at least %v", took, shortestPause)
 		}
+	})
+}
+
+// Retry, the engine's wait loop, tells a callback why it waits. A reason that repeats is reported once, and without the
+// mark by which MayPass has declared it transient. The error that ends the loop is not reported.
+func TestRetryReportsEachReasonOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		starting := fmt.Errorf("%w: it is starting", core.ErrUnavailable)
+		replies := []error{MayPass(starting), MayPass(starting), core.ErrNotAcquired, starting} // The last has no mark, and ends the loop.
+		attempts := 0
+		var reasons []error
+		record := func(reason error) { reasons = append(reasons, reason) }
+		_, err := new(fakeBackend).defaultEngine(t).Retry(t.Context(), nil /* no Waker */, record, func(context.Context) (Claim, error) {
+			attempts++
+			return nil, replies[attempts-1]
+		})
+
+		wantUnmarked(t, "Retry", err, starting)
+		if len(reasons) != 2 {
+			t.Fatalf("the callback got %v, want the transient error and ErrNotAcquired, once each", reasons)
+		}
+		wantUnmarked(t, "the first reason", reasons[0], starting)
+		wantError(t, "the second reason", reasons[1], core.ErrNotAcquired)
 	})
 }
 
@@ -108,45 +123,51 @@ func (q singleAttemptQueuer) Wait(ctx context.Context, _ func(error)) (Claim, er
 	return q.Claim(ctx)
 }
 
-// A backend may poll a held lock very rarely. The wait loop still retries a transient error within a second, and
-// begins each new outage with a short pause.
-func TestRetryDelaysForOutagesAndForHolders(t *testing.T) {
+// pauseAfterReplies gives these replies to the attempts of a wait loop with that polling interval, and returns the loop's
+// pause after the last of them.
+func pauseAfterReplies(t *testing.T, pollInterval time.Duration, replies []error) (pause time.Duration) {
 	synctest.Test(t, func(t *testing.T) {
-		const (
-			pollInterval       = time.Hour
-			firstOutagePause   = 50 * time.Millisecond // of the engine; each further one is twice as long
-			longestOutagePause = time.Second           // where the doubling stops
-		)
-		// The numbers of the attempts, counted from 0.
-		const (
-			lastOfLongOutage = 9 // All attempts up to this one fail, which is enough for the pauses to stop growing.
-			findsHolder      = 10
-			meetsNewOutage   = 11
-			endsTheLoop      = 12
-		)
 		e := new(fakeBackend).engine(t, func(c *Config) { c.Backstop = Backstop{Min: pollInterval, Max: pollInterval} })
 		var sentAt []time.Time
 		_, _ = e.retryByPolling(t.Context(), func(context.Context) (Claim, error) {
 			attempt := len(sentAt)
 			sentAt = append(sentAt, time.Now())
-			switch attempt {
-			case findsHolder:
-				return nil, core.ErrNotAcquired
-			case endsTheLoop:
-				return nil, errDown // It is not marked as transient.
+			if attempt == len(replies) {
+				return nil, errDown // It is not marked as transient, and so ends the loop.
 			}
-			return nil, MayPass(errUnreachable)
+			return nil, replies[attempt]
 		})
+		pause = sentAt[len(replies)].Sub(sentAt[len(replies)-1])
+	})
+	return pause
+}
 
-		pauseAfter := func(attempt int) time.Duration { return sentAt[attempt+1].Sub(sentAt[attempt]) }
-		if got := pauseAfter(lastOfLongOutage); got > longestOutagePause {
-			t.Errorf("the pause in a long outage is %v, want at most %v", got, longestOutagePause)
+// A backend may poll a held lock very rarely. The wait loop still retries a transient error within a second, and
+// begins each new outage with a short pause.
+func TestRetryDelaysForOutagesAndForHolders(t *testing.T) {
+	const (
+		pollInterval       = time.Hour
+		firstOutagePause   = 50 * time.Millisecond // of the engine; each further one is twice as long
+		longestOutagePause = time.Second           // where the doubling stops
+	)
+	transient := MayPass(errUnreachable)
+	longOutage := slices.Repeat([]error{transient}, 10) // enough for the doubling to stop
+
+	t.Run("in a long outage", func(t *testing.T) {
+		if got := pauseAfterReplies(t, pollInterval, longOutage); got > longestOutagePause {
+			t.Errorf("the pause is %v, want at most %v", got, longestOutagePause)
 		}
-		if got := pauseAfter(findsHolder); got < pollInterval/2 { // Jitter takes up to half off.
-			t.Errorf("the pause for a holder is %v, want at least %v", got, pollInterval/2)
+	})
+	t.Run("for a holder after an outage", func(t *testing.T) {
+		replies := slices.Concat(longOutage, []error{core.ErrNotAcquired})
+		if got := pauseAfterReplies(t, pollInterval, replies); got < pollInterval/2 { // Jitter takes up to half off.
+			t.Errorf("the pause is %v, want at least %v", got, pollInterval/2)
 		}
-		if got := pauseAfter(meetsNewOutage); got > firstOutagePause {
-			t.Errorf("the pause in a new outage is %v, want at most %v", got, firstOutagePause)
+	})
+	t.Run("in a second outage", func(t *testing.T) {
+		replies := slices.Concat(longOutage, []error{core.ErrNotAcquired, transient})
+		if got := pauseAfterReplies(t, pollInterval, replies); got > firstOutagePause {
+			t.Errorf("the pause is %v, want at most %v", got, firstOutagePause)
 		}
 	})
 }
@@ -195,12 +216,13 @@ func TestWaitIsAnnouncedOnceAroundALateGrant(t *testing.T) {
 	}
 }
 
-// When the context ends during a request, that request fails as if the server were unreachable. The wait loop still
-// blames the last holder, unless that request took longer than the wait for holders, or an outage had begun before it.
+// A request that the end of its context cuts off fails like an outage, even on a healthy server. So the wait loop returns
+// the error that named the last holder. It returns the outage only if that request took most of the wait, or the one before it failed too.
 func TestRetryReturnsTheReasonOfMostOfTheWait(t *testing.T) {
 	firstHolder := fmt.Errorf("first: %w", core.ErrNotAcquired)
 	lastHolder := fmt.Errorf("last: %w", core.ErrNotAcquired)
-	outage := MayPass(errUnreachable) // It wraps errDown.
+	outage := MayPass(errUnreachable) // MayPass marks the error as transient.
+	causeOfOutage := errDown          // which errUnreachable wraps
 	type request struct {
 		takes time.Duration
 		err   error
@@ -215,11 +237,11 @@ func TestRetryReturnsTheReasonOfMostOfTheWait(t *testing.T) {
 		},
 		"mostly a wait for the last reply": {
 			requests: []request{{takes: time.Minute, err: firstHolder}, {err: lastHolder}, {takes: time.Hour, err: outage}},
-			want:     errDown,
+			want:     causeOfOutage,
 		},
 		"an outage before the last request": {
 			requests: []request{{takes: time.Hour, err: firstHolder}, {err: outage}, {takes: time.Minute, err: outage}},
-			want:     errDown,
+			want:     causeOfOutage,
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -260,12 +282,15 @@ func TestMarkTransient(t *testing.T) {
 	}
 }
 
-// AsWait marks the context of a TryAcquire whose caller will go on to wait, and IsWait detects the mark. The new
-// context keeps the callback by which core.AcquireAll learns why an acquire waits.
+// AsWait marks the context of a TryAcquire whose caller will go on to wait, and IsWait detects the mark.
 func TestAsWait(t *testing.T) {
 	wantSame(t, "IsWait of a plain context", IsWait(t.Context()), false)
 	wantSame(t, "IsWait after AsWait", IsWait(AsWait(t.Context())), true)
+}
 
+// core.AcquireAll learns why an acquire waits from a callback, which it stores in the context under the key core.EventWaiting.
+// The engine still finds and calls that callback after AsWait has wrapped the context.
+func TestAsWaitKeepsTheCallbackForReasons(t *testing.T) {
 	var reason error
 	withCallback := context.WithValue(t.Context(), core.EventWaiting, func(err error) { reason = err })
 	reportWait(AsWait(withCallback), errDown)

@@ -59,7 +59,7 @@ func TestRetryEndsWithTheContextOfASleeper(t *testing.T) {
 	s := &fakeSleeper{wake: make(chan struct{}, 1)} // Nothing wakes it.
 	_, err := e.Retry(ctx, s, nil /* busy */, func(context.Context) (Claim, error) {
 		time.AfterFunc(time.Millisecond, cancel)
-		return nil, &core.HeldError{}
+		return nil, &core.HeldError{} // It matches ErrNotAcquired.
 	})
 	wantError(t, "Retry", err, core.ErrNotAcquired)
 	wantSame(t, "sleeps", s.sleeps.Load(), 1)

@@ -106,13 +106,8 @@ func (s *stallTest) holdElsewhere(name string) {
 	s.f.owners = map[string]*fakeClaim{name: {until: time.Now().Add(24 * time.Hour)}}
 }
 
-// Activity.Stalled says for how long the backend has left requests unanswered. It covers a whole outage even if each
-// caller gives up after a second. Without further requests it stays as it is for stallMemory, and then returns to 0.
-func TestAStallAddsUpWhenCallersGiveUp(t *testing.T) {
-	const (
-		calls    = 20
-		callTime = time.Second
-	)
+// forEachWayToGiveUp runs a test during an outage, once for each way in which a call can end without a reply. Each call takes callTime.
+func forEachWayToGiveUp(t *testing.T, callTime time.Duration, test func(s *stallTest, failingCall func())) {
 	timeOut := func(s *stallTest) { s.acquireWithTimeout(s.lock("a"), callTime) }
 	for name, c := range map[string]struct {
 		server func(context.Context) error
@@ -138,20 +133,42 @@ func TestAStallAddsUpWhenCallersGiveUp(t *testing.T) {
 	} {
 		runStallTest(t, name, func(s *stallTest) {
 			s.setServer(c.server)
-			for range calls {
-				c.call(s)
-			}
-			s.wantStalled(calls*callTime, "after the calls")
-
-			time.Sleep(stallMemory - time.Nanosecond)
-			s.wantStalled(calls*callTime, "while the process is idle")
-			time.Sleep(time.Nanosecond)
-			s.wantStalled(0, "stallMemory after the last request")
-
-			c.call(s)
-			s.wantStalled(callTime, "in the next outage")
+			test(s, func() { c.call(s) })
 		})
 	}
+}
+
+// Activity.Stalled says for how long the backend has left requests unanswered. It covers a whole outage even if each
+// caller gives up after a second, whether by a timeout, a cancellation or a failed try.
+func TestAStallAddsUpWhenCallersGiveUp(t *testing.T) {
+	const (
+		calls    = 20
+		callTime = time.Second
+	)
+	forEachWayToGiveUp(t, callTime, func(s *stallTest, failingCall func()) {
+		for range calls {
+			failingCall()
+		}
+		s.wantStalled(calls*callTime, "after the calls")
+	})
+}
+
+// Activity.Stalled says for how long the backend has left requests unanswered. Without further requests it stays as it is
+// for stallMemory (2 minutes), and then returns to 0. The next outage counts from there.
+func TestAnIdleProcessForgetsAStall(t *testing.T) {
+	const callTime = time.Second
+	forEachWayToGiveUp(t, callTime, func(s *stallTest, failingCall func()) {
+		failingCall()
+		failingCall()
+
+		time.Sleep(stallMemory - time.Nanosecond)
+		s.wantStalled(2*callTime, "just under stallMemory after two calls")
+		time.Sleep(time.Nanosecond)
+		s.wantStalled(0, "stallMemory after the last call")
+
+		failingCall()
+		s.wantStalled(callTime, "after one call in the next outage")
+	})
 }
 
 // A silentValue is a claimer whose reads of the lock's value get no reply.
@@ -220,9 +237,9 @@ func TestWhatIsNoReplyLeavesAStall(t *testing.T) {
 // that only holds a lock: by its renewals until the lock is lost, and then by the releases in the background.
 func TestAStallOfAProcessThatOnlyHolds(t *testing.T) {
 	const (
-		firstRenewal   = leaseDuration / 3           // the first request of the outage
+		firstRenewal   = leaseDuration / 3           // of a lease of 10 s; the first request of the outage
 		renewalTimeout = leaseDuration / 4           // after which a renewal counts as unanswered at the latest
-		untilLoss      = trustedLease - firstRenewal // The client relies on a lease for trustedLease.
+		untilLoss      = trustedLease - firstRenewal // The lock is lost at trustedLease, about 9.9 s.
 		releasesLast   = 10 * time.Second            // the default of Config.GiveBackTimeout
 		longestPause   = time.Second                 // between two of those releases
 	)
@@ -242,25 +259,35 @@ func TestAStallOfAProcessThatOnlyHolds(t *testing.T) {
 	}
 }
 
-// Activity.Stalled says for how long the backend has left requests unanswered, and must not overstate that. A request counts only
-// once it is as old as stallTimeout, the time that a healthy backend may take. Idle time counts only between two requests that
-// count, and a wait for a holder never does.
-func TestNoStallOnAHealthyBackend(t *testing.T) {
-	const justInTime = stallTimeout - time.Nanosecond
-	runStallTest(t, "one cancelled request does not grow into a long stall", func(s *stallTest) {
+// Activity.Stalled says for how long the backend has left requests unanswered. A request that is cancelled after
+// stallTimeout (100 ms), the time that a healthy backend may take, counts. The idle time after it does not.
+func TestOneCancelledRequestIsNoLongStall(t *testing.T) {
+	runStallTest(t, "", func(s *stallTest) {
 		s.setServer(neverReply)
 		s.acquireAndCancelAfter(stallTimeout)
 		time.Sleep(time.Minute)
 		s.wantStalled(stallTimeout, "a minute later") // only the time of the request itself
 	})
-	runStallTest(t, "requests that are cancelled early do not count", func(s *stallTest) {
+}
+
+// Activity.Stalled says for how long the backend has left requests unanswered. A healthy backend may take
+// stallTimeout (100 ms). Requests that are cancelled sooner do not count, and neither does the time between them.
+func TestNoStallOnAHealthyBackend(t *testing.T) {
+	const justInTime = stallTimeout - time.Nanosecond
+	runStallTest(t, "", func(s *stallTest) {
 		s.setServer(neverReply)
 		s.acquireAndCancelAfter(justInTime)
 		time.Sleep(time.Minute)
 		s.acquireAndCancelAfter(justInTime)
 		s.wantStalled(0, "after the second request")
 	})
-	runStallTest(t, "a request in flight continues an old failure only once it is late", func(s *stallTest) {
+}
+
+// Activity.Stalled says for how long the backend has left requests unanswered. A request fails, and the next one comes
+// a minute later and hangs. Both count as one outage, but only once the second is older than a healthy reply: stallTimeout (100 ms).
+func TestOnlyALateRequestContinuesAnOldStall(t *testing.T) {
+	const justInTime = stallTimeout - time.Nanosecond
+	runStallTest(t, "", func(s *stallTest) {
 		const idle = time.Minute
 		s.sendFailingRequest()
 		time.Sleep(idle)
@@ -271,7 +298,12 @@ func TestNoStallOnAHealthyBackend(t *testing.T) {
 		time.Sleep(time.Nanosecond)
 		s.wantStalled(idle+stallTimeout, "once the reply is late") // from the old failure until now
 	})
-	runStallTest(t, "waits for holders in other processes and in this one do not count", func(s *stallTest) {
+}
+
+// Activity.Stalled says for how long the backend has left requests unanswered. The time for which acquires wait for
+// a holder does not count, whether that holder is in another process or in this one.
+func TestWaitsForHoldersAreNoStall(t *testing.T) {
+	runStallTest(t, "", func(s *stallTest) {
 		const timeout = time.Hour
 		s.holdElsewhere("taken")
 		holdUntilCleanup(s.T, s.lock("a"))
@@ -287,10 +319,10 @@ func TestNoStallOnAHealthyBackend(t *testing.T) {
 }
 
 // Activity.Stalled says for how long the backend has left requests unanswered. If an outage begins after a long wait
-// for a holder, only the outage counts.
+// for a holder in another process, only the outage counts.
 func TestAWaitForAHolderIsNoPartOfAStall(t *testing.T) {
 	const waitForHolder = time.Hour
-	runStallTest(t, "a holder in another process", func(s *stallTest) {
+	runStallTest(t, "", func(s *stallTest) {
 		const (
 			outage       = 20 * time.Second
 			longestPause = time.Second // between two requests of a wait
@@ -309,7 +341,13 @@ func TestAWaitForAHolderIsNoPartOfAStall(t *testing.T) {
 		time.Sleep(2 * longestPause)
 		s.wantStalled(0, "after the outage")
 	})
-	runStallTest(t, "a holder in this process", func(s *stallTest) {
+}
+
+// Activity.Stalled says for how long the backend has left requests unanswered. An acquire that waits for a holder in
+// its own process sends nothing. If its first request then hangs, only the time of that request counts.
+func TestAWaitInTheLocalQueueIsNoPartOfAStall(t *testing.T) {
+	const waitForHolder = time.Hour
+	runStallTest(t, "", func(s *stallTest) {
 		const silence = time.Second
 		h := acquire(s.T, s.lock("a"))
 		go s.lock("a").Acquire(s.Context())
@@ -320,7 +358,13 @@ func TestAWaitForAHolderIsNoPartOfAStall(t *testing.T) {
 		time.Sleep(silence)
 		s.wantStalled(silence, "after the release")
 	})
-	runStallTest(t, "a wait that times out after an outage has begun", func(s *stallTest) {
+}
+
+// Activity.Stalled says for how long the backend has left requests unanswered. A long wait for a holder times out
+// shortly after other requests have failed. That timeout is no unanswered request, so it adds nothing to their stall.
+func TestTheTimeoutOfAWaitDoesNotProlongAStall(t *testing.T) {
+	const waitForHolder = time.Hour
+	runStallTest(t, "", func(s *stallTest) {
 		const (
 			outage    = time.Second
 			remaining = time.Second // of the wait, after the last failed request
@@ -345,30 +389,43 @@ func (blockingClaimer) Wait(ctx context.Context, busy func(error)) (Claim, error
 }
 
 // Activity.Stalled says for how long the backend has left requests unanswered. If one server of a cluster is silent,
-// the oldest acquire that waits for it counts although other servers reply, but only for as long as it lasts.
+// the oldest acquire that waits for it counts, whatever the other server does.
 func TestAStallOfOneServerAmongOthers(t *testing.T) {
 	runStallTest(t, "", func(s *stallTest) {
+		silentServer := &fakeBackend{onClaim: neverReply}
+		firstSentAt := time.Now()
+		for _, name := range []string{"a", "b"} {
+			go s.acquireWithTimeout(silentServer.lock(s.e, name), time.Hour) // It hangs for the rest of the test.
+			time.Sleep(10 * time.Second)
+		}
+
+		_ = acquire(s.T, s.lock("on the other server")).Release(s.Context())
+		s.wantStalled(time.Since(firstSentAt), "after a reply of the other server")
+
+		s.failRequestsFor(time.Second)
+		s.wantStalled(time.Since(firstSentAt), "during a shorter outage of the other server")
+	})
+}
+
+// Activity.Stalled says for how long the backend has left requests unanswered. Once another server of the cluster has replied,
+// an acquire that hangs on a silent server counts only while it lasts. What is left afterwards is the other server's own outage.
+func TestAStallOfOneServerEndsWithItsAcquires(t *testing.T) {
+	runStallTest(t, "", func(s *stallTest) {
 		const (
-			secondStartsAt = 20 * time.Second
-			bothEndAt      = time.Minute
-			shortOutage    = time.Second
+			timeout     = time.Minute
+			otherOutage = time.Second
 		)
 		silentServer := &fakeBackend{onClaim: neverReply}
-		start := time.Now()
-		go s.acquireWithTimeout(silentServer.lock(s.e, "a"), bothEndAt)
-		time.Sleep(secondStartsAt)
-		go s.acquireWithTimeout(silentServer.lock(s.e, "b"), bothEndAt-secondStartsAt)
-		time.Sleep(time.Second)
+		deadline := time.Now().Add(timeout)
+		for _, name := range []string{"a", "b"} {
+			go s.acquireWithTimeout(silentServer.lock(s.e, name), time.Until(deadline))
+			time.Sleep(time.Second)
+		}
+		_ = acquire(s.T, s.lock("on the other server")).Release(s.Context())
+		s.failRequestsFor(otherOutage)
 
-		// The other server, which has all other locks, first replies, and then has an outage of its own.
-		_ = acquire(s.T, s.lock("c")).Release(s.Context())
-		s.wantStalled(time.Since(start), "after a reply of the other server")
-		s.failRequestsFor(shortOutage)
-		s.wantStalled(time.Since(start), "during a shorter outage of the other server")
-
-		// Once nothing waits for the silent server, only the other server's outage is left, which no reply has ended.
-		time.Sleep(bothEndAt - time.Since(start))
-		s.wantStalled(shortOutage, "after the acquires on the silent server have ended")
+		time.Sleep(time.Until(deadline))
+		s.wantStalled(otherOutage, "as soon as the acquires on the silent server have timed out")
 	})
 }
 
@@ -402,31 +459,40 @@ func (p partlyDown) Renew(ctx context.Context, claims []Claim) []error {
 	return errs
 }
 
-// Activity.Stalled says for how long the backend has left requests unanswered. A batch of two renewals resets it if
-// either succeeds, as when one server of a cluster is down. The failed renewal does not begin a new stall.
+// renewBatch sends one batch that renews the locks "a" and "b". Only the renewal of the lock with the name succeeding succeeds.
+func (s *stallTest) renewBatch(succeeding string) {
+	s.e.cfg.Renewer = partlyDown{up: succeeding}
+	s.e.renew(s.Context(), []lease.Holder{&hold{claim: &fakeClaim{name: "a"}}, &hold{claim: &fakeClaim{name: "b"}}})
+}
+
+// Activity.Stalled says for how long the backend has left requests unanswered. A batch that renews the locks "a" and "b"
+// resets it even if only one of them succeeds, as when one server of a cluster is down.
 func TestOneRenewedClaimIsAReply(t *testing.T) {
+	const outage = time.Second
 	for _, succeeding := range []string{"a", "b"} {
 		runStallTest(t, succeeding, func(s *stallTest) {
-			s.e.cfg.Renewer = partlyDown{up: succeeding}
-			renewBoth := func() {
-				s.e.renew(s.Context(), []lease.Holder{&hold{claim: &fakeClaim{name: "a"}}, &hold{claim: &fakeClaim{name: "b"}}})
-			}
+			s.failRequestsFor(outage)
+			s.wantStalled(outage, "before the batch")
 
-			s.failRequestsFor(time.Second)
-			s.wantStalled(time.Second, "before the renewal")
-			renewBoth()
-			s.wantStalled(0, "after the renewal")
+			s.renewBatch(succeeding)
+			s.wantStalled(0, "after the batch")
 
-			// A stall lasts from its first failed request to its last, so a single failure gives 0. This one would give
-			// a second if the old stall had gone on.
+			// A stall lasts from its first failed request to its last, so a new one begins at 0.
 			s.sendFailingRequest()
-			s.wantStalled(0, "after one failed request")
+			s.wantStalled(0, "after the first failed request of a new outage")
+		})
+	}
+}
 
-			// This one would give a second if the failed half of the batch had begun a stall.
-			renewBoth()
-			time.Sleep(time.Second)
+// Activity.Stalled is the time from the first to the last of the requests that have failed since the backend's last reply. In a batch
+// that renews the locks "a" and "b", one renewal succeeds and the other fails. That failure does not count as such a first request.
+func TestTheFailedHalfOfABatchBeginsNoStall(t *testing.T) {
+	for _, succeeding := range []string{"a", "b"} {
+		runStallTest(t, succeeding, func(s *stallTest) {
+			s.renewBatch(succeeding)
+			time.Sleep(time.Second) // Stalled would be this second if it counted from the batch.
 			s.sendFailingRequest()
-			s.wantStalled(0, "after a failed request that comes a second after a renewal")
+			s.wantStalled(0, "after the first failed request since the batch")
 		})
 	}
 }
@@ -446,47 +512,56 @@ func (c distantClaimer) Wait(ctx context.Context, busy func(error)) (Claim, erro
 	return nil, core.ErrNotAcquired
 }
 
-// Activity.Stalled says for how long the backend has left requests unanswered. A distant server replies that the lock
-// is held, and the caller times out during the next request. That first reply must count, or a healthy server would look stalled.
+// callWithTimeouts makes 20 calls in a row, each with that timeout, so that a false stall would add up. Early in each call it
+// reads Activity, as a collector of metrics does, which records the request in flight as unanswered so far.
+func (s *stallTest) callWithTimeouts(timeout time.Duration, call func(context.Context)) {
+	for range 20 {
+		ctx, cancel := context.WithTimeout(s.Context(), timeout)
+		time.AfterFunc(timeout/4, func() { s.e.Activity() })
+		call(ctx)
+		cancel()
+	}
+}
+
+// Activity.Stalled says for how long the backend has left requests unanswered. A distant server replies that the lock is held,
+// and the caller times out during its second attempt. The first reply must count, or a healthy server would look stalled.
 func TestARefusalIsAReplyAlthoughTheCallerGivesUp(t *testing.T) {
-	const (
-		roundTrip = time.Second
-		timeout   = 2 * roundTrip
-	)
-	for name, call := range map[string]func(ctx context.Context, s *stallTest){
-		"the next request joins the server's queue": func(ctx context.Context, s *stallTest) {
-			// This backend finds the holder after roundTrip, calls Engine.Replied, and then blocks until ctx ends.
-			claimer := distantClaimer{fakeClaimer: fakeClaimer{s.f, "a"}, e: s.e, roundTrip: roundTrip}
-			_, _ = s.e.NewLock("a", claimer).Acquire(ctx)
-		},
-		"the next request looks up the holder for a try": func(ctx context.Context, s *stallTest) {
-			s.setServer(func(ctx context.Context) error {
-				// The backend has found a holder, and returns that result when its request for the holder's name times out.
-				<-ctx.Done()
-				return core.ErrNotAcquired
-			})
-			_, _ = s.lock("a").TryAcquire(ctx)
-		},
-		"the next request is a second attempt": func(ctx context.Context, s *stallTest) {
+	const roundTrip = time.Second
+	runStallTest(t, "", func(s *stallTest) {
+		s.callWithTimeouts(2*roundTrip, func(ctx context.Context) {
 			s.setServer(func(context.Context) error {
 				time.Sleep(roundTrip)
-				s.setServer(neverReply)
+				s.setServer(neverReply) // The reply to the second attempt would come after the timeout.
 				return core.ErrNotAcquired
 			})
 			_, _ = s.lock("a").Acquire(ctx)
-		},
-	} {
-		runStallTest(t, name, func(s *stallTest) {
-			for range 20 { // A false stall would grow with each call.
-				ctx, cancel := context.WithTimeout(s.Context(), timeout)
-				// Reading the metrics while the first request is in flight records it as unanswered so far.
-				time.AfterFunc(roundTrip/2, func() { s.e.Activity() })
-				call(ctx, s)
-				cancel()
-			}
-			s.wantStalled(0, "after the calls")
 		})
-	}
+		s.wantStalled(0, "after the calls")
+	})
+}
+
+// Activity.Stalled says for how long the backend has left requests unanswered. A backend finds the lock held after a round trip,
+// tells the engine of that reply by Engine.Replied, and waits in the server's queue until the caller times out. That is no stall.
+func TestATimeoutInTheServersQueueIsNoStall(t *testing.T) {
+	const roundTrip = time.Second
+	runStallTest(t, "", func(s *stallTest) {
+		backend := distantClaimer{fakeClaimer: fakeClaimer{s.f, "a"}, e: s.e, roundTrip: roundTrip}
+		s.callWithTimeouts(2*roundTrip, func(ctx context.Context) { _, _ = s.e.NewLock("a", backend).Acquire(ctx) })
+		s.wantStalled(0, "after the calls")
+	})
+}
+
+// Activity.Stalled says for how long the backend has left requests unanswered. A backend finds the lock held, and the caller
+// times out while the backend asks for the holder's name. The backend still returns ErrNotAcquired, which counts as a reply.
+func TestATryThatFindsAHolderAtItsDeadlineIsNoStall(t *testing.T) {
+	runStallTest(t, "", func(s *stallTest) {
+		s.setServer(func(ctx context.Context) error {
+			<-ctx.Done()
+			return core.ErrNotAcquired
+		})
+		s.callWithTimeouts(2*time.Second, func(ctx context.Context) { _, _ = s.lock("a").TryAcquire(ctx) })
+		s.wantStalled(0, "after the calls")
+	})
 }
 
 // A standby waits to take over from a holder, which may rightly take any time. Activity marks an Acquire with a context

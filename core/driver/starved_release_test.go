@@ -17,7 +17,7 @@ import (
 // release then says so. The shortage must be real here, because the engine reads it from the metrics of the runtime.
 func TestUnconfirmedReleaseNamesAShortageOfCPU(t *testing.T) {
 	const (
-		busyGoroutines = 20 // on one processor; well above starvedQueue, from which a process counts as short of CPU
+		busyGoroutines = 20 // on one processor; from eight on, a process can count as short of CPU
 		maxReleases    = 20 // The runtime times only one in eight of a goroutine's waits, so one release may not do.
 	)
 	var testOver atomic.Bool

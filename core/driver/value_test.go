@@ -44,51 +44,66 @@ func newValueLock(t *testing.T, w valueClaimer) (*Engine, core.Lock) {
 	return e, e.NewLock("a", w)
 }
 
-// ReadValue and WriteValue retry through an outage. With a short deadline they return the backend's error and the
-// deadline. Without one they succeed soon after the server is back.
-func TestValueCallsRetryTransientErrors(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const (
-			outageLasts  = 10 * time.Second
-			longestPause = time.Second // of the engine, between two retries
-		)
-		var backAt time.Time
-		serverErr := func() error {
-			if time.Now().Before(backAt) {
-				return MayPass(errUnreachable) // It wraps errDown.
-			}
-			return nil
-		}
-		_, l := newValueLock(t, valueClaimer{
-			read:  func(context.Context) (core.Value, error) { return core.Value{Text: "x", Token: 1}, serverErr() },
-			write: func(context.Context, string) error { return serverErr() },
+// forReadAndWriteInAnOutage runs a test in virtual time, once with ReadValue as its call and once with WriteValue. The
+// server of the lock l fails both with a transient error that wraps errDown, until the outage is over.
+func forReadAndWriteInAnOutage(t *testing.T, outage time.Duration, test func(t *testing.T, l core.Lock, call func(context.Context) error)) {
+	for name, call := range map[string]func(context.Context, core.Lock, core.Handle) error{
+		"ReadValue": func(ctx context.Context, l core.Lock, _ core.Handle) error {
+			_, err := core.ReadValue(ctx, l)
+			return err
+		},
+		"WriteValue": func(ctx context.Context, _ core.Lock, h core.Handle) error { return core.WriteValue(ctx, h, "x") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				backAt := time.Now().Add(outage)
+				serverErr := func() error {
+					if time.Now().Before(backAt) {
+						return MayPass(errUnreachable)
+					}
+					return nil
+				}
+				_, l := newValueLock(t, valueClaimer{
+					read:  func(context.Context) (core.Value, error) { return core.Value{Text: "x", Token: 1}, serverErr() },
+					write: func(context.Context, string) error { return serverErr() },
+				})
+				h := acquire(t, l)
+				defer h.Release(t.Context())
+				test(t, l, func(ctx context.Context) error { return call(ctx, l, h) })
+			})
 		})
-		h := acquire(t, l)
-		defer h.Release(t.Context())
-		for op, call := range map[string]func(context.Context) error{
-			"ReadValue": func(ctx context.Context) error {
-				_, err := core.ReadValue(ctx, l)
-				return err
-			},
-			"WriteValue": func(ctx context.Context) error { return core.WriteValue(ctx, h, "x") },
-		} {
-			backAt = time.Now().Add(outageLasts)
+	}
+}
 
-			brief, cancel := context.WithTimeout(t.Context(), outageLasts/10)
-			err := call(brief)
-			cancel()
-			// The mark of MayPass only tells the engine to retry, and must not reach the caller.
-			wantUnmarked(t, op+" with a deadline", err, errDown)
-			wantError(t, op+" with a deadline", err, context.DeadlineExceeded)
-			if named, ok := errors.AsType[*core.Error](err); !ok || named.Name != l.Name() {
-				t.Errorf("%s with a deadline: %v, want an *Error that names the lock", op, err)
-			}
-
-			wantSame(t, op+" without a deadline", call(t.Context()), nil)
-			if late := time.Since(backAt); late > longestPause {
-				t.Errorf("%s returned %v after the server was back, want at most %v", op, late, longestPause)
-			}
+// ReadValue and WriteValue retry through an outage, and succeed soon after the server is back.
+func TestValueCallsRetryTransientErrors(t *testing.T) {
+	const (
+		outage       = 10 * time.Second
+		longestPause = time.Second // of the engine, between two retries
+	)
+	forReadAndWriteInAnOutage(t, outage, func(t *testing.T, _ core.Lock, call func(context.Context) error) {
+		start := time.Now()
+		wantSame(t, "the error", call(t.Context()), nil)
+		if took := time.Since(start); took < outage || took > outage+longestPause {
+			t.Errorf("the call took %v, want %v to %v", took, outage, outage+longestPause)
 		}
+	})
+}
+
+// If an outage outlasts the deadline of ReadValue or WriteValue, the error names the lock, the deadline and the backend's
+// error (errDown). The engine's internal mark for transient errors does not reach the caller.
+func TestValueCallsReportAnOutageAtTheirDeadline(t *testing.T) {
+	const outage = 10 * time.Second
+	forReadAndWriteInAnOutage(t, outage, func(t *testing.T, l core.Lock, call func(context.Context) error) {
+		ctx, cancel := context.WithTimeout(t.Context(), outage/10)
+		defer cancel()
+		err := call(ctx)
+		wantUnmarked(t, "the call", err, errDown)
+		wantError(t, "the call", err, context.DeadlineExceeded)
+		if named, ok := errors.AsType[*core.Error](err); !ok || named.Name != l.Name() {
+			t.Errorf("the call returned %v, want an *Error that names the lock", err)
+		}
+		wantSame(t, "the error of a further call without a deadline", call(t.Context()), nil)
 	})
 }
 

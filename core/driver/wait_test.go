@@ -121,63 +121,128 @@ func TestWaitThatHasFoundAHolderOutlasts(t *testing.T) {
 	}
 }
 
-// Many goroutines of one process wait for a held lock, when the server begins to refuse logins (a "mistake", see
-// core.IsMistake). They go on waiting, keep their order, and send only as many requests as a single waiter would.
+// A crowd is the goroutines of one process that wait for one lock.
+type crowd struct {
+	lock   core.Lock
+	all    sync.WaitGroup
+	joined int
+	order  []int // in which they got the lock, each by its place in the line
+}
+
+// join adds n waiters to the end of the line, and gives them a second to reach the server. Each releases the lock as soon as it has it.
+func (c *crowd) join(ctx context.Context, n int) {
+	for range n {
+		place := c.joined
+		c.joined++
+		c.all.Go(func() {
+			_ = core.Do(ctx, c.lock, func(context.Context) error {
+				c.order = append(c.order, place)
+				return nil
+			})
+		})
+		synctest.Wait()
+	}
+	time.Sleep(time.Second)
+}
+
+// wantAllServedInOrder waits for all waiters, and checks that each has got the lock, in the order in which they joined.
+func (c *crowd) wantAllServedInOrder(t *testing.T) {
+	t.Helper()
+	c.all.Wait()
+	if len(c.order) != c.joined || !slices.IsSorted(c.order) {
+		t.Errorf("the lock went to %v, want all %d waiters in order", c.order, c.joined)
+	}
+}
+
+// Many goroutines of one process wait for a held lock, when the server begins to refuse logins. An operator can fix
+// that, so they go on waiting, keep their order, and send only as many requests as a single waiter would.
 func TestCrowdWaitsOutAMistake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const (
-			waiters      = 100
 			refusalLasts = 1000 * time.Second
 			longestPause = 2 * time.Second // of the engine after a refused login; jitter takes up to half off
 			minRequests  = int(refusalLasts / longestPause)
 			maxRequests  = int(refusalLasts / (longestPause / 2))
 		)
 		l, server := newHeldLock(t)
-		var all sync.WaitGroup
-		var order []int
-		startWaiter := func(ctx context.Context, number int) {
-			all.Go(func() {
-				_ = core.Do(ctx, l, func(context.Context) error {
-					order = append(order, number)
-					return nil
-				})
-			})
-			synctest.Wait()
-		}
+		waiters := crowd{lock: l}
+		waiters.join(t.Context(), 100)
 
-		// The first in line times out early in the refusals, so that the next must take over.
-		impatient := startAcquire(t.Context(), core.Within(l, 10*time.Second))
-		for i := range waiters {
-			startWaiter(t.Context(), i)
-		}
-		time.Sleep(time.Second)                                         // They find the holder.
-		requests := server.replyFor(refusalLasts, errorOf(core.Denied)) // It sleeps for that time. The refusals then go on.
+		requests := server.replyFor(refusalLasts, errorOf(core.Denied)) // It sleeps for that time.
 		if requests < minRequests || requests > maxRequests {
 			t.Errorf("%d requests in %v, want %d to %d", requests, refusalLasts, minRequests, maxRequests)
 		}
-		if err := <-impatient; !core.IsMistake(err) || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("the wait that timed out returned %v, want the refused login and the deadline", err)
+
+		server.grantFromNowOn()
+		waiters.wantAllServedInOrder(t)
+	})
+}
+
+// Of the goroutines that wait for a held lock, only the first sends requests. If it times out while the server refuses
+// logins, its error names both causes. The others go on waiting, and still send no more requests than a single waiter would.
+func TestCrowdOutlastsItsFirstWaiterDuringAMistake(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const (
+			refusalLasts = 1000 * time.Second
+			longestPause = 2 * time.Second // of the engine after a refused login; jitter takes up to half off
+			minRequests  = int(refusalLasts / longestPause)
+			maxRequests  = int(refusalLasts / (longestPause / 2))
+		)
+		l, server := newHeldLock(t)
+		first := startAcquire(t.Context(), core.Within(l, refusalLasts/100))
+		others := crowd{lock: l}
+		others.join(t.Context(), 100)
+
+		requests := server.replyFor(refusalLasts, errorOf(core.Denied)) // It sleeps for that time.
+		if err := <-first; !core.IsMistake(err) || !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("the first waiter got %v, want the refused login and the deadline", err)
+		}
+		if requests < minRequests || requests > maxRequests {
+			t.Errorf("%d requests in %v, want %d to %d", requests, refusalLasts, minRequests, maxRequests)
 		}
 
-		// A new call has never reached the server, and so fails at once.
+		server.grantFromNowOn()
+		others.wantAllServedInOrder(t)
+	})
+}
+
+// Goroutines that have reached the server before go on waiting while it refuses logins. A new call has never
+// reached it, so its configuration may be wrong: it fails at once with the refused login, and does not join their line.
+func TestNewCallFailsWhileACrowdWaitsOutAMistake(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, server := newHeldLock(t)
+		waiters := crowd{lock: l}
+		waiters.join(t.Context(), 3)
+		server.replyFor(time.Minute, errorOf(core.Denied)) // The refusals go on after this minute.
+
 		start := time.Now()
 		if _, err := core.Within(l, time.Minute).Acquire(t.Context()); !core.IsMistake(err) || time.Since(start) > 0 {
 			t.Errorf("a new call returned %v after %v, want the refused login at once", err, time.Since(start))
 		}
 
-		// AsReturningStandby marks a caller that has reached the server in an earlier call. It joins the end of the line.
-		startWaiter(AsReturningStandby(t.Context()), waiters)
+		server.grantFromNowOn()
+		waiters.wantAllServedInOrder(t)
+	})
+}
+
+// AsReturningStandby marks a caller that has reached the server in an earlier call. While the server refuses logins,
+// such a caller does not fail as a new one would, but joins the end of the line.
+func TestReturningStandbyJoinsACrowdDuringAMistake(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, server := newHeldLock(t)
+		waiters := crowd{lock: l}
+		waiters.join(t.Context(), 3)
+		server.replyFor(time.Minute, errorOf(core.Denied)) // The refusals go on after this minute.
+
+		waiters.join(AsReturningStandby(t.Context()), 1)
 
 		server.grantFromNowOn()
-		all.Wait()
-		if len(order) != waiters+1 || !slices.IsSorted(order) {
-			t.Errorf("the lock went to %v, want the %d waiters in order, and then the standby", order, waiters)
-		}
+		waiters.wantAllServedInOrder(t)
 	})
 }
 
 // If the server refuses the login from the start, the configuration is probably wrong. Each of many concurrent
-// acquires then fails with that error (a "mistake", see core.IsMistake), and none waits until its deadline.
+// acquires then fails with that error (for which IsMistake is true), and none waits until its deadline.
 func TestCrowdFailsAtItsFirstContact(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, server := newHeldLock(t)
