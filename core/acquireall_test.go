@@ -18,7 +18,7 @@ import (
 )
 
 // AcquireAll takes its locks in order of name and then of kind, whatever the order of its arguments, so that two
-// callers cannot deadlock. It returns one handle, which lists the members and releases each of them once.
+// callers cannot deadlock. It returns one handle, which releases each of them once.
 func TestAcquireAllAcquiresInOrder(t *testing.T) {
 	p := open(t, nil)
 	calls := &callLog{} // gets "+a" for an acquire of a, and "-a" for a release
@@ -39,22 +39,6 @@ func TestAcquireAllAcquiresInOrder(t *testing.T) {
 		t.Error("AcquireAll has changed its argument")
 	}
 
-	// Only the members have tokens. The name of the whole joins their names.
-	if h.Token() != 0 || h.Name() != "a+b+b+b+c" {
-		t.Errorf("the composite has the token %d and the name %q, want 0 and a+b+b+b+c", h.Token(), h.Name())
-	}
-	members := h.(core.Composite).Handles()
-	var names []string
-	for _, m := range members {
-		names = append(names, m.Name())
-		if m.Token() == 0 {
-			t.Errorf("the member %s has no token", m.Name())
-		}
-	}
-	if strings.Join(names, "+") != h.Name() {
-		t.Errorf("the members are %q, want those of %q", names, h.Name())
-	}
-
 	// The second Release does nothing.
 	if err := h.Release(t.Context()); err != nil {
 		t.Fatal(err)
@@ -69,6 +53,32 @@ func TestAcquireAllAcquiresInOrder(t *testing.T) {
 	}
 	if !errors.Is(h.Err(), core.ErrReleased) {
 		t.Errorf("Err is %v, want ErrReleased", h.Err())
+	}
+}
+
+// The handle of AcquireAll lists a member for each lock, sorted by name. Only the members have fencing tokens, and the
+// name of the whole joins their names.
+func TestAcquireAllListsItsMembers(t *testing.T) {
+	p := open(t, nil)
+	h, err := core.AcquireAll(t.Context(), p.NewLock("c"), p.NewSemaphore("b", 2), p.NewLock("a"), core.Reader(p.NewRWLock("b")), p.NewLock("b"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer h.Release(t.Context())
+
+	if h.Token() != 0 || h.Name() != "a+b+b+b+c" {
+		t.Errorf("the composite has the token %d and the name %q, want 0 and a+b+b+b+c", h.Token(), h.Name())
+	}
+	members := h.(core.Composite).Handles()
+	var names []string
+	for _, m := range members {
+		names = append(names, m.Name())
+		if m.Token() == 0 {
+			t.Errorf("the member %s has no token", m.Name())
+		}
+	}
+	if strings.Join(names, "+") != h.Name() {
+		t.Errorf("the members are %q, want those of %q", names, h.Name())
 	}
 }
 
@@ -142,7 +152,8 @@ func TestPermitsStopWaitingWhenAPermitIsLost(t *testing.T) {
 		s := p.NewSemaphore("a", 2)
 		holdUntilTestEnds(t, s) // Somebody else has one of the two permits.
 
-		// The rival queues ahead of the caller's second request. Otherwise the broken permit would end that wait anyway.
+		// Permits acquires one permit at a time. The rival queues between the caller's two acquires, so the broken permit
+		// goes to the rival. Otherwise it would go to the caller, and end the wait anyway.
 		rival := func() {
 			go func() {
 				if h, err := s.Acquire(t.Context()); err == nil {
@@ -168,7 +179,7 @@ func TestPermitsStopWaitingWhenAPermitIsLost(t *testing.T) {
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		contested := &contestedSemaphore{Semaphore: s, rival: rival} // The rival queues between the two requests.
+		contested := &contestedSemaphore{Semaphore: s, rival: rival} // It calls rival before its second Acquire.
 		h, err := core.Permits(contested, 2).Acquire(ctx)
 		if h != nil || ctx.Err() != nil || !errors.Is(err, core.ErrLost) {
 			t.Errorf("Acquire returned %v, %v; want ErrLost before the deadline", h, err)
@@ -197,6 +208,7 @@ func (s *contestedSemaphore) Acquire(ctx context.Context) (core.Handle, error) {
 // takes a whole release timeout. They run concurrently, so the caller waits for one timeout and not for three.
 func TestAcquireAllReleasesConcurrently(t *testing.T) {
 	const deadline = time.Second
+	const releaseTimeout = 5 * time.Second // after which a slowReleaseLock gives up, as a provider does by default
 	synctest.Test(t, func(t *testing.T) {
 		p := open(t, nil)
 		holdUntilTestEnds(t, p.NewLock("z"))

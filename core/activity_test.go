@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,45 +13,73 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
-// ActivityOf shows what a provider holds and waits for, as a health check needs it. The test follows the provider q
-// through an idle time, a wait for a holder, two holds and an outage.
+// activityOf returns the activity of p once all goroutines of the test are blocked.
+func activityOf(t *testing.T, p *memory.Provider) core.Activity {
+	t.Helper()
+	synctest.Wait()
+	a, ok := core.ActivityOf(p)
+	if !ok || a.Backend != "memory" {
+		t.Fatalf("ActivityOf returned %+v, %v; want that of the backend memory", a, ok)
+	}
+	return a
+}
+
+// ActivityOf lists the holds of a provider until they are released, the oldest first. A health check can serve the
+// list as JSON.
 func TestActivity(t *testing.T) {
-	const waited, held, unanswered = time.Minute, time.Hour, 25 * time.Second
+	const age = time.Hour // of the first hold, when the second begins
 	synctest.Test(t, func(t *testing.T) {
-		server := memory.NewServer()
-		var unreachable atomic.Bool
-		p := open(t, &memory.Options{Server: server}) // another process
-		q := open(t, &memory.Options{Server: server, Fault: func(ctx context.Context, _ memory.Message) error {
-			if unreachable.Load() {
-				<-ctx.Done()
-			}
-			return ctx.Err()
-		}})
-		activity := func() core.Activity {
-			t.Helper()
-			synctest.Wait()
-			a, ok := core.ActivityOf(q)
-			if !ok || a.Backend != "memory" {
-				t.Fatalf("ActivityOf returned %+v, %v; want that of the backend memory", a, ok)
-			}
-			return a
-		}
-		if a := activity(); len(a.Holds) != 0 || len(a.Waits) != 0 || a.LongestWait() != 0 || a.Stalled() != 0 || a.Holding("leader") {
-			t.Errorf("an idle provider has the activity %+v, want no holds and no waits", a)
+		p := open(t, nil)
+		first, err1 := p.NewLock("leader").Acquire(t.Context())
+		time.Sleep(age)
+		second, err2 := core.Reader(p.NewRWLock("rates")).Acquire(t.Context())
+		if err := errors.Join(err1, err2); err != nil {
+			t.Fatal(err)
 		}
 
-		// q waits for a lock that p holds. The backend replies, so the wait is not stalled.
-		h, err := p.NewLock("leader").Acquire(t.Context())
+		a := activityOf(t, p)
+		if len(a.Holds) != 2 || len(a.Waits) != 0 || !a.Holding("leader") {
+			t.Fatalf("the activity is %+v, want two holds and no wait", a)
+		}
+		if time.Since(a.Holds[0].Since) != age || a.Holds[0].Token != first.Token() || !a.Holds[1].Shared {
+			t.Errorf("the holds are %+v, want one of age %v with the token %d, and a shared one", a.Holds, age, first.Token())
+		}
+		if text, err := json.Marshal(a); err != nil || !strings.Contains(string(text), `"name":"leader"`) {
+			t.Errorf("the JSON is %s, %v; want the name of the lock in it", text, err)
+		}
+
+		_ = first.Release(t.Context())
+		_ = second.Release(t.Context())
+		if a := activityOf(t, p); len(a.Holds) != 0 || len(a.Waits) != 0 {
+			t.Errorf("after the releases the activity is %+v, want no holds and no waits", a)
+		}
+	})
+}
+
+// A provider that has done nothing has no holds and no waits.
+func TestActivityOfAnIdleProvider(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := activityOf(t, open(t, nil))
+		if len(a.Holds) != 0 || len(a.Waits) != 0 || a.LongestWait() != 0 || a.Stalled() != 0 || a.Holding("leader") {
+			t.Errorf("the activity is %+v, want no holds and no waits", a)
+		}
+	})
+}
+
+// A wait for a lock that another process holds counts for LongestWait. It does not count for Stalled, because the
+// backend replies. When the lock is granted, the wait becomes a hold, whose age starts at 0.
+func TestActivityOfAWaitForAHolder(t *testing.T) {
+	const waited = time.Minute
+	synctest.Test(t, func(t *testing.T) {
+		server := memory.NewServer()
+		holder, waiter := open(t, &memory.Options{Server: server}), open(t, &memory.Options{Server: server})
+		h, err := holder.NewLock("leader").Acquire(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		mine := make(chan core.Handle)
-		go func() {
-			h, _ := q.NewLock("leader").Acquire(t.Context())
-			mine <- h
-		}()
+		go core.Do(t.Context(), waiter.NewLock("leader"), workUntilContextEnds)
 		time.Sleep(waited)
-		a := activity()
+		a := activityOf(t, waiter)
 		if len(a.Waits) != 1 || !errors.Is(a.Waits[0].Err, core.ErrNotAcquired) || a.Holding("leader") {
 			t.Errorf("the activity is %+v, want one wait for a holder, and no hold", a)
 		}
@@ -60,42 +87,33 @@ func TestActivity(t *testing.T) {
 			t.Errorf("LongestWait is %v and Stalled %v, want %v and 0", a.LongestWait(), a.Stalled(), waited)
 		}
 
-		// q gets that lock, and later a shared one. The older hold is listed first.
 		_ = h.Release(t.Context())
-		h = <-mine
-		time.Sleep(held)
-		r, err := core.Reader(q.NewRWLock("rates")).Acquire(t.Context())
-		if err != nil {
-			t.Fatal(err)
+		if a := activityOf(t, waiter); len(a.Waits) != 0 || len(a.Holds) != 1 || time.Since(a.Holds[0].Since) != 0 {
+			t.Errorf("after the grant the activity is %+v, want no wait and one new hold", a)
 		}
-		a = activity()
-		if len(a.Holds) != 2 || len(a.Waits) != 0 || !a.Holding("leader") {
-			t.Fatalf("the activity is %+v, want two holds and no wait", a)
-		}
-		if time.Since(a.Holds[0].Since) != held || a.Holds[0].Token != h.Token() || !a.Holds[1].Shared {
-			t.Errorf("the holds are %+v, want one of age %v with the token %d, and a shared one", a.Holds, held, h.Token())
-		}
-		if text, err := json.Marshal(a); err != nil || !strings.Contains(string(text), `"name":"leader"`) {
-			t.Errorf("the JSON is %s, %v; want the name of the lock in it", text, err)
-		}
+	})
+}
 
-		// A backend that does not reply counts as stalled, not as a holder.
-		unreachable.Store(true)
-		ctx, cancel := context.WithTimeout(t.Context(), 2*unanswered)
+// A wait for a backend that does not reply counts for both Stalled and LongestWait, until the caller gives up.
+func TestActivityOfAWaitForASilentBackend(t *testing.T) {
+	const deadline = 50 * time.Second
+	synctest.Test(t, func(t *testing.T) {
+		neverReply := func(ctx context.Context, _ memory.Message) error {
+			<-ctx.Done()
+			return ctx.Err()
+		}
+		p := open(t, &memory.Options{Fault: neverReply})
+		ctx, cancel := context.WithTimeout(t.Context(), deadline)
 		defer cancel()
-		go q.NewLock("other").Acquire(ctx)
-		time.Sleep(unanswered)
-		if a := activity(); a.Stalled() != unanswered || a.LongestWait() != a.Stalled() {
-			t.Errorf("Stalled is %v and LongestWait %v, want %v for both", a.Stalled(), a.LongestWait(), unanswered)
+		go p.NewLock("a").Acquire(ctx)
+		time.Sleep(deadline / 2)
+		if a := activityOf(t, p); a.Stalled() != deadline/2 || a.LongestWait() != deadline/2 {
+			t.Errorf("Stalled is %v and LongestWait %v, want %v for both", a.Stalled(), a.LongestWait(), deadline/2)
 		}
 
-		// That wait times out, and q releases its holds.
-		time.Sleep(time.Minute)
-		unreachable.Store(false)
-		_ = h.Release(t.Context())
-		_ = r.Release(t.Context())
-		if a := activity(); len(a.Holds) != 0 || len(a.Waits) != 0 {
-			t.Errorf("after all holds and waits have ended the activity is %+v", a)
+		time.Sleep(deadline)
+		if a := activityOf(t, p); len(a.Holds) != 0 || len(a.Waits) != 0 {
+			t.Errorf("after the deadline the activity is %+v, want no holds and no waits", a)
 		}
 	})
 }

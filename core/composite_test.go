@@ -108,53 +108,85 @@ func TestCompositeReleaseContinuesAfterAFailure(t *testing.T) {
 	}
 }
 
-// Several goroutines release one lost handle of AcquireAll, and the backend does not reply. The first call makes the
-// requests, and waits until its context ends, but at most for one release timeout. Each later call waits for the first,
-// unless its own context ends during that wait.
+// lostCompositeOnSilentBackend returns a handle of AcquireAll that has lost one of its three locks. The backend does
+// not reply to releases. When the test ends, all three locks must be free.
+func lostCompositeOnSilentBackend(t *testing.T) core.Handle {
+	t.Helper()
+	p := open(t, nil)
+	h, err := core.AcquireAll(t.Context(), slowReleaseLock{p.NewLock("a")}, slowReleaseLock{p.NewLock("b")}, slowReleaseLock{p.NewLock("c")})
+	if err != nil {
+		t.Fatal(err)
+	}
+	lose(t, p, "a")
+	<-h.Done()
+	t.Cleanup(func() {
+		for _, name := range []string{"a", "b", "c"} {
+			free, err := p.NewLock(name).TryAcquire(context.Background())
+			if err != nil {
+				t.Errorf("%s is not free after the release: %v", name, err)
+				continue
+			}
+			_ = free.Release(context.Background())
+		}
+	})
+	return h
+}
+
+// expectReleaseTimesOutAfter calls h.Release(ctx), which must return after wantTook with an error that matches both
+// DeadlineExceeded and ErrLost.
+func expectReleaseTimesOutAfter(ctx context.Context, t *testing.T, h core.Handle, wantTook time.Duration) {
+	t.Helper()
+	start := time.Now()
+	err := h.Release(ctx)
+	if took := time.Since(start); took != wantTook || !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, core.ErrLost) {
+		t.Errorf("Release returned %v after %v; want the deadline, and ErrLost, after %v", err, took, wantTook)
+	}
+}
+
+// If the backend does not reply, Release of a handle of AcquireAll waits until its context ends, but at most for one
+// release timeout. It ignores a context that has already ended.
 func TestCompositeReleaseReturnsWithItsContext(t *testing.T) {
-	const briefTimeout = 10 * time.Millisecond
-	for _, test := range []struct{ firstTimeout, firstTakes time.Duration }{
-		{firstTimeout: time.Second, firstTakes: time.Second},
-		{firstTimeout: time.Hour, firstTakes: releaseTimeout},
-		{firstTimeout: 0, firstTakes: releaseTimeout}, // Release ignores a context that has already ended.
+	const releaseTimeout = 5 * time.Second // after which the release of one lock gives up, as by default
+	for _, test := range []struct{ contextEndsIn, wantTook time.Duration }{
+		{contextEndsIn: time.Second, wantTook: time.Second},
+		{contextEndsIn: time.Hour, wantTook: releaseTimeout},
+		{contextEndsIn: 0, wantTook: releaseTimeout},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			p := open(t, nil)
-			h, err := core.AcquireAll(t.Context(), slowReleaseLock{p.NewLock("a")}, slowReleaseLock{p.NewLock("b")}, slowReleaseLock{p.NewLock("c")})
-			if err != nil {
-				t.Fatal(err)
-			}
-			lose(t, p, "a")
-			<-h.Done()
-
-			start := time.Now()
-			var callers sync.WaitGroup
-			startRelease := func(ctx context.Context, wantTook time.Duration) {
-				callers.Go(func() {
-					err := h.Release(ctx)
-					if took := time.Since(start); took != wantTook || !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, core.ErrLost) {
-						t.Errorf("Release returned %v after %v; want the deadline, and ErrLost, after %v", err, took, wantTook)
-					}
-				})
-				synctest.Wait()
-			}
-			first, cancel := context.WithTimeout(t.Context(), test.firstTimeout)
+			h := lostCompositeOnSilentBackend(t)
+			ctx, cancel := context.WithTimeout(t.Context(), test.contextEndsIn)
 			defer cancel()
+			expectReleaseTimesOutAfter(ctx, t, h, test.wantTook)
+		})
+	}
+}
+
+// While one Release of a handle of AcquireAll waits for the backend, further calls wait for that first call, and share
+// its result. Such a call returns earlier only if its own context ends during the wait.
+func TestLaterCompositeReleasesWaitForTheFirst(t *testing.T) {
+	const releaseTimeout = 5 * time.Second // after which the release of one lock gives up, as by default
+	const briefTimeout = 10 * time.Millisecond
+	for _, firstTimeout := range []time.Duration{0, time.Second, time.Hour} {
+		firstTakes := min(firstTimeout, releaseTimeout)
+		if firstTimeout == 0 { // Release ignores a context that has already ended.
+			firstTakes = releaseTimeout
+		}
+		synctest.Test(t, func(t *testing.T) {
+			h := lostCompositeOnSilentBackend(t)
+			var callers sync.WaitGroup
+			first, cancel := context.WithTimeout(t.Context(), firstTimeout)
+			defer cancel()
+			callers.Go(func() { expectReleaseTimesOutAfter(first, t, h, firstTakes) })
+			synctest.Wait()
+
 			brief, cancel := context.WithTimeout(t.Context(), briefTimeout)
 			defer cancel()
 			alreadyEnded, cancel := context.WithCancel(t.Context())
 			cancel()
-			startRelease(first, test.firstTakes)
-			startRelease(brief, briefTimeout)
-			startRelease(alreadyEnded, test.firstTakes)
-			startRelease(context.Background(), test.firstTakes)
+			callers.Go(func() { expectReleaseTimesOutAfter(brief, t, h, briefTimeout) })
+			callers.Go(func() { expectReleaseTimesOutAfter(alreadyEnded, t, h, firstTakes) })
+			callers.Go(func() { expectReleaseTimesOutAfter(context.Background(), t, h, firstTakes) })
 			callers.Wait()
-
-			for _, name := range []string{"a", "b", "c"} {
-				if !isFree(t, p.NewLock(name)) {
-					t.Errorf("%s is held after the release", name)
-				}
-			}
 		})
 	}
 }
@@ -162,9 +194,6 @@ func TestCompositeReleaseReturnsWithItsContext(t *testing.T) {
 // A slowReleaseLock simulates a backend that does not reply to a release, which then times out
 // as it does with a real provider.
 type slowReleaseLock struct{ core.Lock }
-
-// releaseTimeout is the default limit of a provider for one release.
-const releaseTimeout = 5 * time.Second
 
 func (l slowReleaseLock) Acquire(ctx context.Context) (core.Handle, error) {
 	h, err := l.Lock.Acquire(ctx)
@@ -174,6 +203,7 @@ func (l slowReleaseLock) Acquire(ctx context.Context) (core.Handle, error) {
 type slowReleaseHandle struct{ core.Handle }
 
 func (h slowReleaseHandle) Release(ctx context.Context) error {
+	const releaseTimeout = 5 * time.Second // the default limit of a provider for one release
 	if ctx.Err() != nil {
 		ctx = context.WithoutCancel(ctx)
 	}

@@ -68,6 +68,9 @@ func (u *unobserved) fault(_ context.Context, m memory.Message) error {
 	return u.failure
 }
 
+// failOnlyWrites makes the writes of a lock's value fail with err, and lets all other requests succeed.
+func (u *unobserved) failOnlyWrites(err error) { u.fail(err, memory.OpWriteWord) }
+
 // repair lets all requests succeed again.
 func (u *unobserved) repair() { u.fail(nil) }
 
@@ -89,6 +92,12 @@ func (u *unobserved) expectAfter(d time.Duration, texts ...string) {
 	if lines := u.after(d); !slices.EqualFunc(lines, texts, strings.Contains) {
 		u.t.Errorf("logged %q, want %q", lines, texts)
 	}
+}
+
+// expectSilenceFor waits for d, and requires that no new line has been logged.
+func (u *unobserved) expectSilenceFor(d time.Duration) {
+	u.t.Helper()
+	u.expectAfter(d)
 }
 
 func succeedAtOnce(context.Context) error { return nil }
@@ -125,7 +134,7 @@ func TestHealthyProgramsLogNothing(t *testing.T) {
 				stop()
 			}
 		}
-		u.expectAfter(0) // no line
+		u.expectAfter(0) // no line in all that time
 	})
 }
 
@@ -159,14 +168,14 @@ func TestObserverReplacesTheDefaultLog(t *testing.T) {
 		p := open(t, &memory.Options{Fault: u.fault, Observer: core.MultiObserver()})
 		defer startLoop(t, core.NewJob(p, "report", dueEvery(time.Minute), nil), func(context.Context) error { return errMail })()
 		for _, failure := range []error{nil, errNetwork, fs.ErrPermission, nil} {
-			u.fail(failure)                 // nil: the backend works
-			u.expectAfter(10 * time.Minute) // no line
+			u.fail(failure) // nil: the backend works
+			u.expectSilenceFor(10 * time.Minute)
 		}
 	})
 }
 
-// The run of 01:00 hangs until 03:30. The loop logs the timeout as soon as MaxTime has passed, and later the
-// missed run of 02:00 and the next success.
+// An hourly loop starts at midnight, and its run of 01:00 hangs until 03:30. The loop logs the timeout as soon as MaxTime
+// has passed, and later the missed run of 02:00 and the next success.
 func TestLoopLogsTimeoutsAndMissedRuns(t *testing.T) {
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
 		const limit = time.Minute
@@ -176,8 +185,8 @@ func TestLoopLogsTimeoutsAndMissedRuns(t *testing.T) {
 			hangOnce()
 			return nil
 		})()
-		u.expectAfter(time.Hour+limit, "timed out after "+limit.String())
-		u.expectAfter(5*time.Hour, "job missed runs", "job succeeded again")
+		u.expectAfter(time.Hour+limit, "timed out after "+limit.String())    // at 01:01
+		u.expectAfter(5*time.Hour, "job missed runs", "job succeeded again") // until 06:01, well after the hang
 	})
 }
 
@@ -191,21 +200,33 @@ func TestLoopLogsARefusedStart(t *testing.T) {
 	})
 }
 
-// The default log has only what no caller sees. An error that a call returns is not logged too.
+// The default log has only what no caller sees. A failure of the backend that a call returns is not logged too.
 func TestReturnedErrorsAreNotLogged(t *testing.T) {
+	t.Run("a missing permission", func(t *testing.T) {
+		testUnobserved(t, func(t *testing.T, u *unobserved) {
+			u.fail(fs.ErrPermission)
+			expectError(t, core.NewJob(u, "report", core.Daily(time.UTC), nil).Loop(t.Context(), succeedAtOnce), fs.ErrPermission)
+			expectError(t, core.Elect(t.Context(), u.NewLock("leader"), workUntilContextEnds), fs.ErrPermission)
+			u.expectSilenceFor(time.Hour)
+		})
+	})
+	t.Run("an outage", func(t *testing.T) {
+		const limit = 2 * time.Minute // A call without a limit would log the outage after one minute.
+		testUnobserved(t, func(t *testing.T, u *unobserved) {
+			u.fail(errNetwork)
+			expectError(t, core.Do(t.Context(), core.Within(u.NewLock("a"), limit), succeedAtOnce), errNetwork)
+			u.expectSilenceFor(time.Hour)
+		})
+	})
+}
+
+// Both attempts of a job fail. Run returns the error of the second, so the default log has only that of the first.
+func TestOnlyARetriedAttemptIsLogged(t *testing.T) {
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
-		// Run returns the error of the second attempt, so only the first is logged.
 		job := core.NewJob(u, "report", core.Daily(time.UTC), &core.JobOptions{Attempts: 2, RetryDelay: time.Minute})
 		expectError(t, job.Run(t.Context(), func(context.Context) error { return errMail }), errMail)
-		u.expectAfter(0, "attempt=1")
-
-		// These calls return the backend's failure.
-		u.fail(fs.ErrPermission)
-		expectError(t, job.Loop(t.Context(), succeedAtOnce), fs.ErrPermission)
-		expectError(t, core.Elect(t.Context(), u.NewLock("leader"), workUntilContextEnds), fs.ErrPermission)
-		u.fail(errNetwork)
-		expectError(t, core.Do(t.Context(), core.Within(u.NewLock("a"), 2*time.Minute), succeedAtOnce), errNetwork)
-		u.expectAfter(time.Hour) // no line
+		u.expectAfter(0, "attempt=1") // an attribute of the line "job failed"
+		u.expectSilenceFor(time.Hour)
 	})
 }
 
@@ -239,8 +260,8 @@ func TestOutageIsLoggedAfterAMinute(t *testing.T) {
 				for i := range 5 {
 					go call(t.Context(), u, fmt.Sprint(i))
 				}
-				u.expectAfter(time.Minute - time.Second) // no line yet
-				u.expectAfter(time.Second, errNetwork.Error())
+				u.expectSilenceFor(time.Minute - time.Second)
+				u.expectAfter(time.Second, errNetwork.Error()) // The warning about the outage names its cause.
 				u.expectAfter(oneRepetition, "WARN distlock: the backend is unavailable")
 				u.repair()
 				u.expectAfter(time.Hour, "INFO distlock: the backend works again")
@@ -250,23 +271,23 @@ func TestOutageIsLoggedAfterAMinute(t *testing.T) {
 }
 
 // An outage is logged once it has lasted a minute. A loop that is due every 20 s gives up each start sooner than that,
-// so it must add up the time over its starts.
+// so it must add up the time over its starts. After the outage it logs the recovery, and the runs that it has missed.
 func TestOutageAddsUpOverTheStartsOfALoop(t *testing.T) {
 	const (
-		outage = 10 * time.Minute // The log repeats a problem only after 15 minutes.
-		burst  = 3                // the lines that a job's problem gets before that
+		outage    = 10 * time.Minute // less than the 15 minutes after which the log repeats a problem
+		wantSkips = 3                // The log takes only the first three lines about one problem of a job.
 	)
 	for name, ops := range map[string][]memory.Op{"all requests": nil, "writes": {memory.OpWriteWord}} {
 		testUnobserved(t, func(t *testing.T, u *unobserved) {
 			defer startLoop(t, core.NewJob(u, "report", dueEvery(20*time.Second), nil), succeedAtOnce)()
-			u.expectAfter(time.Minute) // no line
+			u.expectSilenceFor(time.Minute)
 
 			u.fail(errNetwork, ops...)
 			logged := strings.Join(u.after(outage), "")
 			outages := strings.Count(logged, "distlock: the backend is unavailable")
 			skips := strings.Count(logged, "distlock: job was not started")
-			if outages != 1 || skips != burst {
-				t.Errorf("while %s fail, the log has %d outages and %d skipped starts, want 1 and %d:\n%s", name, outages, skips, burst, logged)
+			if outages != 1 || skips != wantSkips {
+				t.Errorf("while %s fail, the log has %d outages and %d skipped starts, want 1 and %d:\n%s", name, outages, skips, wantSkips, logged)
 			}
 
 			u.repair()
@@ -275,19 +296,25 @@ func TestOutageAddsUpOverTheStartsOfALoop(t *testing.T) {
 	}
 }
 
-// A leader loses its lock, and is denied when it campaigns again. That needs an operator, so it is logged at
-// once, unlike an outage. It is logged again after 15 minutes, and when it ends.
+// A leader loses its lock, and lacks a permission when it campaigns again. That needs an operator, so it is logged at
+// once, unlike an outage. It is logged again every 15 minutes, and when it ends.
 func TestMistakeIsLoggedAtOnce(t *testing.T) {
-	const oneRepetition = 20 * time.Minute                         // more than the 15 minutes, and less than twice that
-	for _, ops := range [][]memory.Op{nil, {memory.OpWriteWord}} { // All requests are denied, or only writes.
-		testUnobserved(t, func(t *testing.T, u *unobserved) {
-			go core.NewElection(u.NewLock("leader"), "host").Run(t.Context(), workUntilContextEnds)
-			u.fail(fs.ErrPermission, ops...)
-			lose(t, u.Provider, "leader")
-			u.expectAfter(time.Second, "leadership was lost", "ERROR distlock: the backend refuses a login")
-			u.expectAfter(oneRepetition, fs.ErrPermission.Error())
-			u.repair()
-			u.expectAfter(time.Hour, "the backend works again")
+	const oneRepetition = 20 * time.Minute // more than the 15 minutes, and less than twice that
+	const refusal = "ERROR distlock: the backend refuses a login, a permission or a setting; still trying"
+	for name, denied := range map[string][]memory.Op{"all requests": nil, "only writes": {memory.OpWriteWord}} {
+		t.Run(name, func(t *testing.T) {
+			testUnobserved(t, func(t *testing.T, u *unobserved) {
+				go core.NewElection(u.NewLock("leader"), "host").Run(t.Context(), workUntilContextEnds)
+				synctest.Wait() // The process leads.
+
+				u.fail(fs.ErrPermission, denied...)
+				lose(t, u.Provider, "leader")
+				u.expectAfter(time.Second, "leadership was lost", refusal)
+				u.expectAfter(oneRepetition, fs.ErrPermission.Error()) // the same line again, which also names the cause
+
+				u.repair()
+				u.expectAfter(time.Hour, "the backend works again")
+			})
 		})
 	}
 }
@@ -310,7 +337,7 @@ func TestLossOfAKeptHoldIsLogged(t *testing.T) {
 		lose(t, u.Provider, "watched")
 		synctest.Wait()
 		u.Close() // This ends the hold of "closed".
-		u.expectAfter(0, "was lost backend=memory name=kept")
+		u.expectAfter(0, "a lock that the program keeps was lost backend=memory name=kept")
 	})
 }
 
@@ -319,61 +346,68 @@ func TestLossOfAKeptHoldIsLogged(t *testing.T) {
 func TestReadsDoNotEndAnOutageOfWrites(t *testing.T) {
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
 		defer startLoop(t, core.NewJob(u, "report", dueEvery(20*time.Second), nil), succeedAtOnce)()
-		u.expectAfter(time.Minute) // no line
+		u.expectSilenceFor(time.Minute)
 		u.fail(errNetwork)
 		u.after(5 * time.Minute) // Discard the lines about the outage.
 
-		u.fail(errNetwork, memory.OpWriteWord)
+		u.failOnlyWrites(errNetwork) // Reads work again.
 		if lines := strings.Join(u.after(5*time.Minute), ""); strings.Contains(lines, "works again") {
 			t.Errorf("logged %s, want no recovery while writes fail", lines)
 		}
 
+		// Now writes work too. The loop also reports the runs that were due during the outage.
 		u.repair()
 		u.expectAfter(time.Minute, "the backend works again", "job missed runs")
 	})
 }
 
-// A run that never returns blocks the job on all hosts, so it is logged. With MaxTime that happens a minute after
-// the limit. In a loop without MaxTime it happens when the run has blocked the whole next interval.
+// A run that never returns blocks the job on all hosts. The default log says so a minute after MaxTime has passed.
 func TestHungRunIsLogged(t *testing.T) {
+	const maxTime = time.Minute
+	const loggedAfter = maxTime + time.Minute
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
-		const (
-			maxTime        = time.Minute
-			limitedWarning = maxTime + time.Minute
-			loopWarning    = 3 * time.Hour // The run begins at 01:00, and blocks the hour from 02:00 to 03:00.
-		)
-		defer startLoop(t, core.NewJob(u, "loop", dueEvery(time.Hour), nil), workUntilContextEnds)()
-		limited := core.NewJob(u, "limited", core.Daily(time.UTC), &core.JobOptions{MaxTime: maxTime})
-		go limited.Run(t.Context(), func(context.Context) error {
+		job := core.NewJob(u, "report", core.Daily(time.UTC), &core.JobOptions{MaxTime: maxTime})
+		go job.Run(t.Context(), func(context.Context) error {
 			<-t.Context().Done() // The function ignores its own context.
 			return nil
 		})
-		u.expectAfter(limitedWarning - time.Second) // no line yet
-		u.expectAfter(time.Second, "blocks later runs backend=memory name=limited")
-		u.expectAfter(loopWarning - limitedWarning - time.Minute) // no line until a minute before loopWarning
-		u.expectAfter(time.Minute, "blocks later runs backend=memory name=loop")
+		u.expectSilenceFor(loggedAfter - time.Second)
+		u.expectAfter(time.Second, "job is still running, and blocks later runs backend=memory name=report")
+		u.expectSilenceFor(3 * time.Hour) // The line is not repeated.
 	})
 }
 
-// A short outage makes every job of a program skip a start and miss a run. Each of these two warnings
-// is logged only ten times a minute, for all jobs together.
-func TestShortOutageOfManyLoopsLogsFewLines(t *testing.T) {
+// In a loop without MaxTime, a run that never returns is logged once it has blocked the whole next interval. The loop
+// starts at midnight. Its first run begins at 01:00, and blocks the hour from 02:00 to 03:00.
+func TestHungRunWithoutMaxTimeIsLogged(t *testing.T) {
+	const loggedAfter = 3 * time.Hour
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
-		const (
-			warningsPerMinute = 10
-			jobs              = 4 * warningsPerMinute
-			every             = 10 * time.Second
-		)
+		defer startLoop(t, core.NewJob(u, "report", dueEvery(time.Hour), nil), workUntilContextEnds)()
+		u.expectSilenceFor(loggedAfter - time.Minute)
+		u.expectAfter(time.Minute, "job is still running, and blocks later runs backend=memory name=report")
+	})
+}
+
+// A short outage makes each of 40 jobs warn twice: "job was not started" during the outage, and "job missed runs" after
+// it. The default log takes each warning only ten times a minute, for all jobs together.
+func TestShortOutageOfManyLoopsLogsFewLines(t *testing.T) {
+	const (
+		jobs              = 40
+		warningsPerMinute = 10
+		every             = 10 * time.Second
+		outage            = 25 * time.Second // The outage itself would be logged only after a minute.
+	)
+	testUnobserved(t, func(t *testing.T, u *unobserved) {
 		for i := range jobs {
 			defer startLoop(t, core.NewJob(u, fmt.Sprint(i), dueEvery(every), nil), succeedAtOnce)()
 		}
-		u.expectAfter(time.Minute) // no line
+		u.expectSilenceFor(time.Minute)
 
 		u.fail(errNetwork)
-		time.Sleep(2*every + every/2) // too short for a line about the outage itself
+		time.Sleep(outage)
 		u.repair()
-		if lines := u.after(time.Minute); len(lines) != 2*warningsPerMinute {
-			t.Errorf("logged %q, want %d skipped starts and as many missed runs", lines, warningsPerMinute)
-		}
+		notStarted := slices.Repeat([]string{"job was not started"}, warningsPerMinute)
+		missed := slices.Repeat([]string{"job missed runs"}, warningsPerMinute)
+		u.expectAfter(time.Minute, slices.Concat(notStarted, missed)...)
 	})
 }

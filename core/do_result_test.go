@@ -39,64 +39,99 @@ func expectNonRetryableLoss(t *testing.T, err error) {
 	}
 }
 
-// The work succeeds, and then a short outage makes the release fail. That is no error if a lease or a later write
-// proves that the lock was held throughout; otherwise the caller is told of a possible loss. In each case the work runs
-// once, and the release is retried in the background.
-func TestFailedReleaseAfterFinishedWork(t *testing.T) {
-	const outage = time.Second
-	const noLease = 0 // The hold lasts as long as a session.
-	ctx := context.Background()
-	for name, c := range map[string]struct {
-		call   func(p core.Provider, fn workFunc) error
-		writes bool // a write after the function confirms the hold
-	}{
-		"Do": {call: func(p core.Provider, fn workFunc) error { return core.Do(ctx, p.NewLock("a"), fn) }},
-		"TryDo": {call: func(p core.Provider, fn workFunc) error {
-			_, err := core.TryDo(ctx, p.NewLock("a"), fn)
-			return err
-		}},
-		"wrapper": {call: func(p core.Provider, fn workFunc) error {
-			return core.Do(ctx, loggedLock{Lock: p.NewLock("a"), callLog: &callLog{}}, fn)
-		}},
-		"composite": {call: func(p core.Provider, fn workFunc) error {
-			h, err := core.AcquireAll(ctx, p.NewLock("a"), p.NewLock("b"))
-			if err != nil {
-				return err
-			}
-			return core.Hold(ctx, h, fn)
-		}},
-		"Elect": {call: func(p core.Provider, fn workFunc) error { return core.Elect(ctx, p.NewLock("a"), fn) }},
-		"Once":  {writes: true, call: func(p core.Provider, fn workFunc) error { return core.Once(ctx, p.NewLock("a"), midnight, fn) }},
-		"Job": {writes: true, call: func(p core.Provider, fn workFunc) error {
-			return core.NewJob(p, "a", core.Daily(nil), nil).Run(ctx, fn)
-		}},
-	} {
-		for _, lease := range []time.Duration{noLease, time.Hour} {
-			t.Run(name+"/"+lease.String(), func(t *testing.T) {
-				testUnobserved(t, func(t *testing.T, u *unobserved) {
-					p, failFor := openWithOutageSwitch(t, lease, memory.OpRelease)
-					calls := 0
-					err := c.call(p, func(context.Context) error {
-						calls++
-						failFor(outage) // From now on releases fail.
-						return nil
-					})
-					if lease == noLease && !c.writes {
-						expectNonRetryableLoss(t, err)
-					} else if err != nil {
-						t.Errorf("got %v after finished work, want nil", err)
-					}
+// A lockedCall runs fn under the lock "a" of p.
+type lockedCall = func(ctx context.Context, p core.Provider, fn workFunc) error
 
-					time.Sleep(3 * outage) // long enough for a retry after the outage
-					if lease != noLease {  // The default log is told instead of the caller.
-						u.expectAfter(0, "a release was not confirmed")
-					}
-					if free := isFree(t, p.NewLock("a")); calls != 1 || !free {
-						t.Errorf("the work ran %d times, and the lock is free: %t; want once, and true", calls, free)
-					}
+// callsThatOnlyRelease send nothing but the release after their function.
+var callsThatOnlyRelease = map[string]lockedCall{
+	"Do": func(ctx context.Context, p core.Provider, fn workFunc) error { return core.Do(ctx, p.NewLock("a"), fn) },
+	"TryDo": func(ctx context.Context, p core.Provider, fn workFunc) error {
+		_, err := core.TryDo(ctx, p.NewLock("a"), fn)
+		return err
+	},
+	"wrapper": func(ctx context.Context, p core.Provider, fn workFunc) error {
+		return core.Do(ctx, loggedLock{Lock: p.NewLock("a"), callLog: &callLog{}}, fn)
+	},
+	"composite": func(ctx context.Context, p core.Provider, fn workFunc) error {
+		h, err := core.AcquireAll(ctx, p.NewLock("a"), p.NewLock("b"))
+		if err != nil {
+			return err
+		}
+		return core.Hold(ctx, h, fn)
+	},
+	"Elect": func(ctx context.Context, p core.Provider, fn workFunc) error {
+		return core.Elect(ctx, p.NewLock("a"), fn)
+	},
+}
+
+// callsThatRecordSuccess write to the backend between their function and the release.
+var callsThatRecordSuccess = map[string]lockedCall{
+	"Once": func(ctx context.Context, p core.Provider, fn workFunc) error {
+		return core.Once(ctx, p.NewLock("a"), midnight, fn)
+	},
+	"Job": func(ctx context.Context, p core.Provider, fn workFunc) error {
+		return core.NewJob(p, "a", core.Daily(nil), nil).Run(ctx, fn)
+	},
+}
+
+// succeedThenFailRelease returns the error of a call whose work succeeds, and whose release fails in a short outage. It
+// requires that the work runs once, and that a retry in the background frees the lock.
+func succeedThenFailRelease(t *testing.T, call lockedCall, lease time.Duration) error {
+	t.Helper()
+	const outage = time.Second
+	p, failFor := openWithOutageSwitch(t, lease, memory.OpRelease)
+	calls := 0
+	err := call(context.Background(), p, func(context.Context) error {
+		calls++
+		failFor(outage)
+		return nil
+	})
+	time.Sleep(3 * outage) // long enough for a retry after the outage
+	if free := isFree(t, p.NewLock("a")); calls != 1 || !free {
+		t.Errorf("the work ran %d times, and the lock is free: %t; want once, and true", calls, free)
+	}
+	return err
+}
+
+// The work succeeds, and then a short outage makes the release fail. The lease is still valid, which proves that the
+// lock was held throughout. So the call succeeds, and only the default log tells of the release.
+func TestFailedReleaseAfterFinishedWork(t *testing.T) {
+	const lease = time.Hour
+	for _, calls := range []map[string]lockedCall{callsThatOnlyRelease, callsThatRecordSuccess} {
+		for name, call := range calls {
+			t.Run(name, func(t *testing.T) {
+				testUnobserved(t, func(t *testing.T, u *unobserved) {
+					expectNilError(t, succeedThenFailRelease(t, call, lease))
+					u.expectAfter(0, "a release was not confirmed, and goes on in the background")
 				})
 			})
 		}
+	}
+}
+
+// The work succeeds, and then a short outage makes the release fail. Without a lease, the hold ends with the
+// connection, which may have broken during the work. So the caller is told of a possible loss.
+func TestFailedReleaseWithoutALeaseIsALoss(t *testing.T) {
+	const noLease = 0
+	for name, call := range callsThatOnlyRelease {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				expectNonRetryableLoss(t, succeedThenFailRelease(t, call, noLease))
+			})
+		})
+	}
+}
+
+// Once and Job.Run record the success of their work before they release the lock. That write proves that the lock was
+// held throughout, so a failed release is no error even without a lease.
+func TestFailedReleaseAfterARecordedSuccess(t *testing.T) {
+	const noLease = 0
+	for name, call := range callsThatRecordSuccess {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				expectNilError(t, succeedThenFailRelease(t, call, noLease))
+			})
+		})
 	}
 }
 
@@ -180,33 +215,43 @@ func TestUnrecordedSuccessIsNotRetryable(t *testing.T) {
 	})
 }
 
-// Without an observer, Elect logs a lost leadership at once, even while its function hangs. Repeated losses do not
-// flood the log, and closing the provider is not logged as a loss.
+// Without an observer, Elect logs a lost leadership at once, even if its function hangs and ignores the loss.
 func TestLostLeadershipIsLogged(t *testing.T) {
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
 		unblock := make(chan struct{})
-		ended := make(chan error)
-		go func() {
-			ended <- core.Elect(t.Context(), u.NewLock("a"), func(ctx context.Context) error {
-				<-unblock
-				return workUntilContextEnds(ctx)
-			})
-		}()
-		const line = "leadership was lost backend=memory name=a"
-		u.expectAfter(time.Second) // A healthy leader logs nothing.
+		go core.Elect(t.Context(), u.NewLock("a"), func(context.Context) error {
+			<-unblock
+			return nil
+		})
+		u.expectSilenceFor(time.Second)
 		lose(t, u.Provider, "a")
-		u.expectAfter(time.Second, line) // The function still hangs.
+		u.expectAfter(time.Second, "leadership was lost backend=memory name=a")
 
-		// The default log allows a burst of three lines for one problem, so ten more losses add only two.
+		// The loss is not logged again when the function returns.
 		close(unblock)
-		for range 10 {
-			time.Sleep(time.Second)
+		u.expectSilenceFor(time.Minute)
+	})
+}
+
+// A leader that loses its lock every second does not flood the default log, which takes only the first three lines
+// about one problem in 15 minutes.
+func TestRepeatedLossesOfLeadershipAreLoggedRarely(t *testing.T) {
+	const line = "leadership was lost backend=memory name=a"
+	testUnobserved(t, func(t *testing.T, u *unobserved) {
+		go core.Elect(t.Context(), u.NewLock("a"), workUntilContextEnds)
+		for range 11 {
+			time.Sleep(time.Second) // Elect leads again by then.
 			lose(t, u.Provider, "a")
 		}
-		u.expectAfter(time.Hour, line, line)
+		u.expectAfter(time.Hour, line, line, line)
+	})
+}
 
-		_ = u.Close()
-		<-ended
-		u.expectAfter(time.Second) // no further line
+// A program that closes its provider ends its leadership on purpose, so Elect logs no loss.
+func TestCloseIsNotLoggedAsLostLeadership(t *testing.T) {
+	testUnobserved(t, func(t *testing.T, u *unobserved) {
+		time.AfterFunc(time.Second, func() { _ = u.Close() })
+		expectError(t, core.Elect(t.Context(), u.NewLock("a"), workUntilContextEnds), core.ErrClosed)
+		u.expectSilenceFor(time.Second)
 	})
 }

@@ -253,66 +253,76 @@ func TestDoIgnoresCancellationAfterFn(t *testing.T) {
 	}
 }
 
-// TryDo reports whether it has run its function. A lock that is held is no error, but any other failure is.
+// TryDo of a free lock runs its function, reports that it ran, returns its error and releases the lock. That holds even
+// if the function returns the ErrNotAcquired of another lock.
 func TestTryDo(t *testing.T) {
-	p := open(t, nil)
-	l := p.NewLock("a")
-	failure := errors.New("something went wrong")
-
-	// The outer call gets the lock, so the inner call is skipped.
-	ran, err := core.TryDo(t.Context(), l, func(ctx context.Context) error {
-		ran, err := core.TryDo(ctx, l, func(context.Context) error {
-			t.Error("fn runs although the lock is held")
-			return nil
+	l := open(t, nil).NewLock("a")
+	for _, fnErr := range []error{errors.New("something went wrong"), core.ErrNotAcquired} {
+		ran, err := core.TryDo(t.Context(), l, func(context.Context) error {
+			if isFree(t, l) {
+				t.Error("the lock is free while fn runs")
+			}
+			return fnErr
 		})
-		if ran || err != nil {
-			t.Errorf("TryDo of a lock that is held returned %v, %v; want false, nil", ran, err)
+		if !ran || !errors.Is(err, fnErr) || !isFree(t, l) {
+			t.Errorf("TryDo returned %v, %v; want true, %v, and a free lock", ran, err, fnErr)
 		}
-		return failure
-	})
-	if !ran || !errors.Is(err, failure) || !isFree(t, l) {
-		t.Errorf("TryDo returned %v, %v; want true, the error of fn, and a free lock", ran, err)
-	}
-
-	// If fn returns the ErrNotAcquired of another lock, TryDo still reports that fn ran.
-	if ran, err := core.TryDo(t.Context(), l, func(context.Context) error { return core.ErrNotAcquired }); !ran || err == nil {
-		t.Errorf("TryDo returned %v, %v; want true and the error of fn", ran, err)
-	}
-
-	if ran, err := core.TryDo(t.Context(), p.NewLock(""), nil); ran || !errors.Is(err, core.ErrInvalid) {
-		t.Errorf("TryDo with a bad name returned %v, %v; want false, ErrInvalid", ran, err)
 	}
 }
 
-// Within limits the wait for a lock, and not the work under it. A limit of 0 or less makes one try, and an earlier
-// deadline of the context still applies.
-func TestWithin(t *testing.T) {
-	const limit, deadline = 2 * time.Second, time.Minute
-	synctest.Test(t, func(t *testing.T) {
-		p := open(t, nil)
-		l := p.NewLock("a")
-		h, err := l.Acquire(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+// TryDo of a lock that is held skips its function, and returns no error.
+func TestTryDoSkipsAHeldLock(t *testing.T) {
+	l := open(t, nil).NewLock("a")
+	holdUntilTestEnds(t, l)
+	ran, err := core.TryDo(t.Context(), l, func(context.Context) error {
+		t.Error("fn runs although the lock is held")
+		return nil
+	})
+	if ran || err != nil {
+		t.Errorf("TryDo returned %v, %v; want false, nil", ran, err)
+	}
+}
 
-		// The lock stays held. These waits follow each other, and share one deadline.
-		ctx, cancel := context.WithTimeout(t.Context(), deadline)
-		defer cancel()
-		for _, test := range []struct{ limit, wantWait time.Duration }{
-			{limit: -1, wantWait: 0},
-			{limit: 0, wantWait: 0},
-			{limit: limit, wantWait: limit},
-			{limit: time.Hour, wantWait: deadline - limit}, // what the row above has left
-		} {
+// TryDo returns an error if the acquire fails for another reason than a holder. Here the name is empty.
+func TestTryDoReportsAFailedAcquire(t *testing.T) {
+	if ran, err := core.TryDo(t.Context(), open(t, nil).NewLock(""), succeedAtOnce); ran || !errors.Is(err, core.ErrInvalid) {
+		t.Errorf("TryDo returned %v, %v; want false, ErrInvalid", ran, err)
+	}
+}
+
+// Within limits the wait for a lock that stays held. A limit of 0 or less makes one try, and an earlier deadline of the
+// context still applies.
+func TestWithin(t *testing.T) {
+	const deadline = time.Minute
+	for _, test := range []struct{ limit, wantWait time.Duration }{
+		{limit: -1, wantWait: 0},
+		{limit: 0, wantWait: 0},
+		{limit: 2 * time.Second, wantWait: 2 * time.Second},
+		{limit: time.Hour, wantWait: deadline},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			l := open(t, nil).NewLock("a")
+			holdUntilTestEnds(t, l)
+			ctx, cancel := context.WithTimeout(t.Context(), deadline)
+			defer cancel()
 			start := time.Now()
 			_, err := core.Within(l, test.limit).Acquire(ctx)
 			if took := time.Since(start); took != test.wantWait || !errors.Is(err, core.ErrNotAcquired) {
 				t.Errorf("within %v: got %v after %v, want ErrNotAcquired after %v", test.limit, err, took, test.wantWait)
 			}
-		}
+		})
+	}
+}
 
-		// The lock becomes free in time, and the work lasts much longer than the limit.
+// Within limits only the wait. Here the lock becomes free in time, and the work lasts much longer than the limit.
+func TestWithinDoesNotLimitTheWork(t *testing.T) {
+	const limit = 2 * time.Second
+	synctest.Test(t, func(t *testing.T) {
+		l := open(t, nil).NewLock("a")
+		h, err := l.Acquire(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
 		time.AfterFunc(limit/2, func() { _ = h.Release(context.Background()) })
 		err = core.Do(t.Context(), core.Within(l, limit), func(ctx context.Context) error {
 			time.Sleep(time.Hour)
@@ -321,11 +331,16 @@ func TestWithin(t *testing.T) {
 		if err != nil {
 			t.Errorf("the limit of the wait ended the work: %v", err)
 		}
-
-		if core.Within(l, limit).(core.Identified).Identity() != l.(core.Identified).Identity() {
-			t.Error("a lock has another identity with a limit")
-		}
 	})
+}
+
+// Within keeps the identity of its lock, by which AcquireAll orders locks and finds duplicates.
+func TestWithinKeepsTheIdentity(t *testing.T) {
+	l := open(t, nil).NewLock("a")
+	got, want := core.Within(l, time.Second).(core.Identified).Identity(), l.(core.Identified).Identity()
+	if got != want {
+		t.Errorf("with a limit the identity is %+v, want %+v", got, want)
+	}
 }
 
 // HandleFromContext returns the handle of the innermost Do, and nil outside of any.

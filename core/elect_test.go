@@ -152,30 +152,26 @@ func TestElectHasOneLeader(t *testing.T) {
 	})
 }
 
-// Elect returns when its context ends, both while it waits for the lock and while it leads.
+// While somebody else leads, Elect waits, and returns when its context ends.
 func TestElectEndsWithItsContext(t *testing.T) {
-	p := open(t, nil)
-	l := p.NewLock("leader")
-
-	// Somebody else leads until the deadline.
-	h, err := l.Acquire(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := open(t, nil).NewLock("leader")
+	holdUntilTestEnds(t, l)
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Millisecond)
 	defer cancel()
-	err = core.Elect(ctx, l, func(context.Context) error {
+	err := core.Elect(ctx, l, func(context.Context) error {
 		t.Error("fn runs without the lock")
 		return nil
 	})
 	if !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("Elect returned %v, want DeadlineExceeded", err)
 	}
-	_ = h.Release(t.Context())
+}
 
-	// This process leads, and is cancelled.
-	ctx, cancel = context.WithCancel(t.Context())
-	err = core.Elect(ctx, l, func(ctx context.Context) error {
+// If the context of a leader is cancelled, so is that of its function. Elect then releases the lock and returns.
+func TestElectEndsWithItsContextWhileItLeads(t *testing.T) {
+	l := open(t, nil).NewLock("leader")
+	ctx, cancel := context.WithCancel(t.Context())
+	err := core.Elect(ctx, l, func(ctx context.Context) error {
 		cancel()
 		<-ctx.Done()
 		return ctx.Err()

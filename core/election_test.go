@@ -92,10 +92,10 @@ func TestElectionRejectsUnsuitableLocks(t *testing.T) {
 		description string
 		want        error
 	}{
-		"the lock of a job": {lock: p.NewLock("report"), description: "a:80", want: core.ErrInvalid},
-		"no value":          {lock: p.NewSemaphore("a", 1), description: "a:80", want: errors.ErrUnsupported},
-		"too long":          {lock: p.NewLock("a"), description: strings.Repeat("x", core.MaxValue), want: core.ErrInvalid},
-		"no description":    {lock: p.NewSemaphore("a", 1), description: "", want: nil},
+		"the value is in use":           {lock: p.NewLock("report"), description: "a:80", want: core.ErrInvalid},
+		"a semaphore has no value":      {lock: p.NewSemaphore("a", 1), description: "a:80", want: errors.ErrUnsupported},
+		"too long":                      {lock: p.NewLock("a"), description: strings.Repeat("x", core.MaxValue), want: core.ErrInvalid}, // no room for the prefix that marks it
+		"no description needs no value": {lock: p.NewSemaphore("a", 1), description: "", want: nil},
 	} {
 		ran := false
 		err := core.NewElection(test.lock, test.description).Run(t.Context(), func(context.Context) error {
@@ -113,7 +113,7 @@ func TestElectionRejectsUnsuitableLocks(t *testing.T) {
 func TestElectionRefusesBeforeItCampaigns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := open(t, nil)
-		// An election needs the value of its lock. Once keeps its own record in that of "report".
+		// An election stores the description in the value of its lock. Once keeps its own record in that of "report".
 		if err := core.Once(t.Context(), p.NewLock("report"), midnight, func(context.Context) error { return nil }); err != nil {
 			t.Fatal(err)
 		}
@@ -122,10 +122,10 @@ func TestElectionRefusesBeforeItCampaigns(t *testing.T) {
 			description string
 			want        error
 		}{
-			"the lock of a job": {lock: p.NewLock("report"), description: "a:80", want: core.ErrInvalid},
-			"no value":          {lock: p.NewSemaphore("a", 1), description: "a:80", want: errors.ErrUnsupported},
-			"too long":          {lock: p.NewLock("a"), description: strings.Repeat("x", core.MaxValue), want: core.ErrInvalid},
-			"not UTF-8":         {lock: p.NewLock("b"), description: "\xff", want: core.ErrInvalid},
+			"the value is in use":      {lock: p.NewLock("report"), description: "a:80", want: core.ErrInvalid},
+			"a semaphore has no value": {lock: p.NewSemaphore("a", 1), description: "a:80", want: errors.ErrUnsupported},
+			"too long":                 {lock: p.NewLock("a"), description: strings.Repeat("x", core.MaxValue), want: core.ErrInvalid}, // no room for the prefix that marks it
+			"not UTF-8":                {lock: p.NewLock("b"), description: "\xff", want: core.ErrInvalid},
 		} {
 			h, err := test.lock.Acquire(t.Context()) // Another process leads.
 			if err != nil {
@@ -141,42 +141,49 @@ func TestElectionRefusesBeforeItCampaigns(t *testing.T) {
 	})
 }
 
+// valueUnderNextLeader stores left as the value of a new lock, as an earlier holder may, and then leads without a
+// description. It returns the value during that term, in which Leader must report nobody.
+func valueUnderNextLeader(t *testing.T, left string, lead func(context.Context, core.Lock, workFunc) error) string {
+	t.Helper()
+	l := open(t, nil).NewLock("leader")
+	expectNilError(t, core.Do(t.Context(), l, func(ctx context.Context) error { return core.WriteValue(ctx, core.HandleFromContext(ctx), left) }))
+	var value core.Value
+	expectNilError(t, lead(t.Context(), l, func(ctx context.Context) (err error) {
+		if leader, _ := core.NewElection(l, "").Leader(ctx); leader != (core.Value{}) {
+			t.Errorf("after %q the leader is %+v, want none", left, leader)
+		}
+		value, err = core.ReadValue(ctx, l)
+		return err
+	}))
+	return value.Text
+}
+
+func runElectionWithoutDescription(ctx context.Context, l core.Lock, fn workFunc) error {
+	return core.NewElection(l, "").Run(ctx, fn)
+}
+
 // A leader that dies leaves its description in the value of the lock. The next leader clears that description, even if
-// it has none of its own, and clears no other value. Elect clears nothing, because a value of its caller may look like
-// a description.
+// it has none of its own.
 func TestElectionClearsADeadLeader(t *testing.T) {
-	const descriptionPrefix = "2 " // marks a stored value as the description of a leader
-	runElection := func(ctx context.Context, l core.Lock, fn func(context.Context) error) error {
-		return core.NewElection(l, "").Run(ctx, fn)
+	const left = "2 old-host:80" // The prefix "2 " marks a value as the description of a leader.
+	if got := valueUnderNextLeader(t, left, runElectionWithoutDescription); got != "" {
+		t.Errorf("the value %q has become %q, want it cleared", left, got)
 	}
-	for _, test := range []struct {
-		run          func(context.Context, core.Lock, func(context.Context) error) error
-		before, want string
-	}{
-		{run: runElection, before: descriptionPrefix + "old-host:80", want: ""},
-		{run: runElection, before: "checkpoint 17", want: "checkpoint 17"},
-		{run: core.Elect, before: descriptionPrefix + "files done", want: descriptionPrefix + "files done"},
-	} {
-		l := open(t, nil).NewLock("leader")
-		// An earlier holder leaves the value behind.
-		err := core.Do(t.Context(), l, func(ctx context.Context) error { return core.WriteValue(ctx, core.HandleFromContext(ctx), test.before) })
-		if err != nil {
-			t.Fatal(err)
-		}
-		err = test.run(t.Context(), l, func(ctx context.Context) error {
-			value, err := core.ReadValue(ctx, l)
-			if value.Text != test.want {
-				t.Errorf("the value %q has become %q, want %q", test.before, value.Text, test.want)
-			}
-			// The present leader has no description, so Leader must not report the old value.
-			if leader, _ := core.NewElection(l, "").Leader(ctx); leader != (core.Value{}) {
-				t.Errorf("after %q the leader is %+v, want none", test.before, leader)
-			}
-			return err
-		})
-		if err != nil {
-			t.Error(err)
-		}
+}
+
+// A leader without a description does not clear a value that the program has stored in the lock for its own use.
+func TestElectionKeepsAValueOfTheProgram(t *testing.T) {
+	const left = "checkpoint 17"
+	if got := valueUnderNextLeader(t, left, runElectionWithoutDescription); got != left {
+		t.Errorf("the value %q has become %q, want it unchanged", left, got)
+	}
+}
+
+// Elect never clears the value of its lock, because a value of the program may look like the description of a leader.
+func TestElectKeepsAValueThatLooksLikeADescription(t *testing.T) {
+	const left = "2 files done" // An Election marks its descriptions with the prefix "2 ".
+	if got := valueUnderNextLeader(t, left, core.Elect); got != left {
+		t.Errorf("the value %q has become %q, want it unchanged", left, got)
 	}
 }
 
@@ -186,8 +193,8 @@ type tenantLock struct{ core.Lock }
 func (tenantLock) Name() string        { return "leader" }
 func (l tenantLock) Unwrap() core.Lock { return l.Lock }
 
-// Once Elect has taken over from a dead leader, Leader no longer reports the dead one. Elect records the takeover under
-// the name of the lock, and must use the real name even if its wrapper shows another.
+// Once Elect has taken over from a dead leader, Leader no longer reports the dead one. That also holds if Elect gets the
+// lock through a user's wrapper that shows another name.
 func TestElectOnAWrapperReplacesADeadLeader(t *testing.T) {
 	lock := open(t, nil).NewLock("tenant/leader")
 

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io/fs"
 	"slices"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,54 +13,84 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
-// Watch yields each new leader, and an empty value when nobody leads. It yields no error for an outage, nor for a
-// permission that is refused after its first answer, and it ends with its context.
-func TestWatchOutlastsFailuresAndEndsWithItsContext(t *testing.T) {
-	const term = time.Minute
-	const interval = 7 * time.Second // Watch asks several times in each half of a term, and never between two terms.
-	synctest.Test(t, func(t *testing.T) {
-		server := memory.NewServer()
-		var failure atomic.Pointer[error] // what the watcher's requests return
-		watcher, _ := memory.New(&memory.Options{
-			Server: server, Observer: core.MultiObserver(),
-			Fault: func(context.Context, memory.Message) error { return *failure.Load() },
-		})
-		defer watcher.Close()
-		candidates, _ := memory.New(&memory.Options{Server: server})
-		defer candidates.Close()
-		// lead leads for one term. In its first half, the watcher's requests return watcherError.
-		lead := func(address string, watcherError error) {
-			failure.Store(&watcherError)
-			_ = core.NewElection(candidates.NewLock("a"), address).Run(t.Context(), func(context.Context) error {
-				time.Sleep(term / 2)
-				failure.Store(new(error)) // a nil error: the requests succeed again
-				time.Sleep(term / 2)
-				return nil
-			})
-		}
-
-		ctx, cancel := context.WithCancel(t.Context())
-		failure.Store(new(errors.New("the network is down")))
+// startWatch watches the election of the lock in the background, and fails the test for each error that Watch yields.
+// stop cancels the context, waits until Watch has ended, and returns the descriptions that it has yielded.
+func startWatch(t *testing.T, lock core.Lock, interval time.Duration) (stop func() []string) {
+	ctx, cancel := context.WithCancel(t.Context())
+	result := make(chan []string)
+	go func() {
 		var seen []string
-		ended := make(chan struct{})
+		for leader, err := range core.NewElection(lock, "").Watch(ctx, interval) {
+			if err != nil {
+				t.Errorf("Watch has yielded the error %v", err)
+			}
+			seen = append(seen, leader.Text)
+		}
+		result <- seen
+	}()
+	return func() []string {
+		cancel()
+		return <-result
+	}
+}
+
+// Watch yields each new leader, and an empty description when nobody leads. A new term of the same leader counts as a
+// change too.
+func TestWatchYieldsEachTerm(t *testing.T) {
+	const term = time.Minute
+	const interval = 7 * time.Second // Watch asks several times in each term, and never at the moment between two.
+	synctest.Test(t, func(t *testing.T) {
+		lock := open(t, nil).NewLock("a")
 		go func() {
-			defer close(ended)
-			for leader, err := range core.NewElection(watcher.NewLock("a"), "").Watch(ctx, interval) {
-				if err != nil {
-					t.Errorf("Watch has yielded the error %v", err)
-				}
-				seen = append(seen, leader.Text)
+			for _, address := range []string{"first", "second", "second"} {
+				_ = core.NewElection(lock, address).Run(t.Context(), func(context.Context) error {
+					time.Sleep(term)
+					return nil
+				})
 			}
 		}()
-		lead("first", errors.New("the network is down"))
-		lead("second", fs.ErrPermission)
-		lead("second", nil) // The same leader with a new token counts as a change.
-		time.Sleep(term)    // Nobody leads.
-		cancel()
-		<-ended
-		if want := []string{"first", "second", "second", ""}; !slices.Equal(seen, want) {
-			t.Errorf("Watch has yielded %q, want %q", seen, want)
+		synctest.Wait() // The first term has begun.
+		stop := startWatch(t, lock, interval)
+		time.Sleep(4 * term) // In the fourth, nobody leads.
+		if got, want := stop(), []string{"first", "second", "second", ""}; !slices.Equal(got, want) {
+			t.Errorf("Watch has yielded %q, want %q", got, want)
 		}
+	})
+}
+
+// Watch yields no error for an outage, nor for a permission that is refused after its first answer. It yields the
+// leader once the failure is over, and ends with its context.
+func TestWatchOutlastsFailuresAndEndsWithItsContext(t *testing.T) {
+	const interval = time.Second
+	const manyReads = 30 * interval
+	t.Run("an outage from the start", func(t *testing.T) {
+		testUnobserved(t, func(t *testing.T, u *unobserved) {
+			other := open(t, &memory.Options{Server: u.server}) // a process whose requests never fail
+			go core.NewElection(other.NewLock("a"), "host").Run(t.Context(), workUntilContextEnds)
+			u.fail(errNetwork)
+			stop := startWatch(t, u.NewLock("a"), interval)
+			time.Sleep(manyReads)
+			u.repair()
+			time.Sleep(manyReads)
+			if got, want := stop(), []string{"host"}; !slices.Equal(got, want) {
+				t.Errorf("Watch has yielded %q, want %q", got, want)
+			}
+		})
+	})
+	t.Run("a refusal after the first answer", func(t *testing.T) {
+		testUnobserved(t, func(t *testing.T, u *unobserved) {
+			stop := startWatch(t, u.NewLock("a"), interval)
+			synctest.Wait() // The first answer is "", because nobody leads.
+			u.fail(fs.ErrPermission)
+			other := open(t, &memory.Options{Server: u.server}) // a process whose requests never fail
+			go core.NewElection(other.NewLock("a"), "host").Run(t.Context(), workUntilContextEnds)
+			time.Sleep(manyReads)
+			u.repair()
+			time.Sleep(manyReads)
+			if got, want := stop(), []string{"", "host"}; !slices.Equal(got, want) {
+				t.Errorf("Watch has yielded %q, want %q", got, want)
+			}
+		})
 	})
 }
 

@@ -94,25 +94,25 @@ func countRetries(t *testing.T, op memory.Op, err error, reached bool, call func
 	return retries
 }
 
-// The table in internal/wait/rule.go says which errors each kind of call retries. Here a fake backend always fails
-// one kind of request, and the test counts the retries of each public call, for each class of error. A call that
-// retries until its deadline counts as endless.
+// Whether a call retries after an error depends on the call, on the kind of error, and on whether the call has reached
+// its backend before. Each row is one call, on a fake backend that always fails one kind of request, and gives the number
+// of retries for each kind of error. "endless" means until the deadline.
 func TestCallsFollowTheErrorTable(t *testing.T) {
 	of := func(class core.ErrorClass) error { return errclass.New(class, errors.New(string(class)), "") }
 	errorsByKind := map[string][]error{
-		"transient": {driver.MayPass(of(core.Unreachable))}, // an outage that the backend has marked as passing
-		"outage":    {of(core.Unreachable), of(core.NotReady)},
+		"transient": {driver.MayPass(of(core.Unreachable))},                          // an outage that the backend expects to pass, such as a restart
+		"outage":    {of(core.Unreachable), of(core.NotReady)},                       // one that may also come from a wrong address
 		"refusal":   {of(core.Refused)},                                              // as for a full disk
 		"mistake":   {of(core.Denied), of(core.Misconfigured), of(core.Unsupported)}, // a wrong setting
 		"other":     {errclass.Invalid("argument")},
 	}
 	type retries map[string]int // by kind of error; a kind that is left out is returned at once
 	const (
-		fewTimes   = 3  // firstStartRetries in rule.go
-		forAMinute = 60 // finalWriteRetries, a second apart
+		fewTimes   = 3  // A call that gets its lock and may never write lacks a permission, so it soon gives up.
+		forAMinute = 60 // The retries are a second apart. Giving up at once would repeat finished work.
 	)
 	rows := []struct {
-		name    string    // of the row in rule.go
+		name    string
 		failing memory.Op // the request that always fails
 		first   retries   // of a new call, whose settings may be wrong
 		reached retries   // of a call that has reached its backend before, so its settings have worked
