@@ -111,11 +111,8 @@ func TestReentrantReportsWorkThatOutlivesItsCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		lock := core.Reentrant(newMemory(t, nil).NewLock("a"))
 		result := make(chan error)
-		var detached context.Context
-		var firstToken uint64
 		mustDo(t.Context(), t, lock, func(ctx context.Context) {
-			detached = context.WithoutCancel(ctx) //nolint:fatcontext // The test keeps it for later.
-			firstToken = core.HandleOf(ctx, lock).Token()
+			detached := context.WithoutCancel(ctx) // So only the end of the hold can cancel the nested work.
 			go func() {
 				result <- core.Do(detached, lock, func(ctx context.Context) error { <-ctx.Done(); return nil })
 			}()
@@ -124,9 +121,22 @@ func TestReentrantReportsWorkThatOutlivesItsCaller(t *testing.T) {
 		if err := <-result; !errors.Is(err, core.ErrLost) {
 			t.Errorf("the nested Do returned %v, want ErrLost", err)
 		}
+	})
+}
 
-		// Work that begins after the release takes the lock itself.
-		mustDo(detached, t, lock, func(ctx context.Context) {
+// A context may outlive the hold that it carries. Work that begins with such a context takes the lock itself, and so
+// has a higher fencing token.
+func TestReentrantTakesTheLockAnewAfterTheOuterRelease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		lock := core.Reentrant(newMemory(t, nil).NewLock("a"))
+		var afterRelease context.Context
+		var firstToken uint64
+		mustDo(t.Context(), t, lock, func(ctx context.Context) {
+			afterRelease = context.WithoutCancel(ctx) //nolint:fatcontext // The test keeps it for later.
+			firstToken = core.HandleOf(ctx, lock).Token()
+		})
+
+		mustDo(afterRelease, t, lock, func(ctx context.Context) {
 			if token := core.HandleOf(ctx, lock).Token(); token <= firstToken {
 				t.Errorf("the token is %d, want more than the first, %d", token, firstToken)
 			}
@@ -158,8 +168,9 @@ func TestNestedHandleWritesValuesButIsNotExported(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, err := core.Export(ctx, nested); err == nil || !strings.Contains(err.Error(), "outer handle") {
-				t.Errorf("Export returned %v, want an error that names the outer handle", err)
+			const advice = "the hold is nested; export the outer handle"
+			if _, err := core.Export(ctx, nested); err == nil || !strings.Contains(err.Error(), advice) {
+				t.Errorf("Export returned %v, want an error that says %q", err, advice)
 			}
 			if err := errors.Join(core.WriteValue(ctx, nested, "first"), nested.Release(ctx)); err != nil {
 				t.Error(err)

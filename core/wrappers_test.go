@@ -41,65 +41,76 @@ func (h wrappedHandle) Unwrap() core.Handle { return h.Handle }
 func TestOptionalMethodsAreFoundThroughUnwrap(t *testing.T) {
 	ctx := t.Context()
 	// Each wrappedProvider also wraps its locks and their handles. Only a hold with a lease can be exported.
-	p := wrappedProvider{wrappedProvider{open(t, &memory.Options{Lease: time.Hour})}}
-	check := func(what string, err error) {
-		t.Helper()
+	openWrappedTwice := func(t *testing.T) wrappedProvider {
+		return wrappedProvider{wrappedProvider{open(t, &memory.Options{Lease: time.Hour})}}
+	}
+
+	t.Run("Once stores its run in the lock's value", func(t *testing.T) {
+		p := openWrappedTwice(t)
+		slot := time.Now()
+		runs := 0
+		count := func(context.Context) error {
+			runs++
+			return nil
+		}
+		expectError(t, core.Once(ctx, p.NewLock("job"), slot, count), nil)
+		if err := core.Once(ctx, core.Within(p.NewLock("job"), time.Hour), slot, count); !errors.Is(err, core.ErrDone) || runs != 1 {
+			t.Errorf("the second Once returned %v after %d runs, want ErrDone after 1", err, runs)
+		}
+	})
+	t.Run("an election stores its leader in the lock's value", func(t *testing.T) {
+		election := core.NewElection(openWrappedTwice(t).NewLock("leader"), "host-1")
+		err := election.Run(ctx, func(ctx context.Context) error {
+			leader, err := election.Leader(ctx)
+			if leader.Text != "host-1" {
+				t.Errorf("the leader is %q, want host-1", leader.Text)
+			}
+			return err
+		})
+		expectError(t, err, nil)
+	})
+	t.Run("Permits takes several permits of a semaphore", func(t *testing.T) {
+		const limit, permits = 3, 2
+		semaphore := wrappedSemaphore{openWrappedTwice(t).NewSemaphore("s", limit)}
+		expectError(t, core.Do(ctx, core.Permits(semaphore, permits), func(context.Context) error { return nil }), nil)
+	})
+	t.Run("AcquireAll refuses the same lock in different wrappers", func(t *testing.T) {
+		p := openWrappedTwice(t)
+		wrappedTwice := p.NewLock("a")
+		wrappedOnce := p.Provider.NewLock("a")
+		_, err := core.AcquireAll(ctx, wrappedTwice, wrappedOnce)
+		expectError(t, err, core.ErrInvalid)
+	})
+	t.Run("Export and Import transfer a hold, which the provider shows and can break", func(t *testing.T) {
+		p := openWrappedTwice(t)
+		h, err := p.NewLock("a").Acquire(ctx)
 		if err != nil {
-			t.Fatalf("%s: %v", what, err)
+			t.Fatal(err)
 		}
-	}
-
-	// Once and elections read and write the value of a lock.
-	runs := 0
-	slot := time.Now()
-	count := func(context.Context) error {
-		runs++
-		return nil
-	}
-	check("Once", core.Once(ctx, p.NewLock("job"), slot, count))
-	if err := core.Once(ctx, core.Within(p.NewLock("job"), time.Hour), slot, count); !errors.Is(err, core.ErrDone) || runs != 1 {
-		t.Errorf("the second Once returned %v after %d runs, want ErrDone after 1", err, runs)
-	}
-
-	election := core.NewElection(p.NewLock("leader"), "host-1")
-	check("Run", election.Run(ctx, func(ctx context.Context) error {
-		leader, err := election.Leader(ctx)
-		if leader.Text != "host-1" {
-			t.Errorf("the leader is %q, want host-1", leader.Text)
+		text, err := core.Export(ctx, h)
+		if err != nil {
+			t.Fatal(err)
 		}
-		return err
-	}))
+		h, err = core.Import(ctx, p.NewLock("a"), text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer h.Release(ctx)
 
-	// Permits needs the semaphore's internal lock, and AcquireAll the identity of each lock.
-	const limit, permits = 3, 2
-	check("Permits", core.Do(ctx, core.Permits(wrappedSemaphore{p.NewSemaphore("s", limit)}, permits), count))
-	wrappedTwice := p.NewLock("a")
-	wrappedOnce := p.Provider.NewLock("a")
-	if _, err := core.AcquireAll(ctx, wrappedTwice, wrappedOnce); !errors.Is(err, core.ErrInvalid) {
-		t.Errorf("AcquireAll of the same lock twice: got %v, want ErrInvalid", err)
-	}
-
-	// A hold can be transferred.
-	h, err := p.NewLock("a").Acquire(ctx)
-	check("Acquire", err)
-	text, err := core.Export(ctx, h)
-	check("Export", err)
-	h, err = core.Import(ctx, p.NewLock("a"), text)
-	check("Import", err)
-	defer h.Release(ctx)
-
-	// The provider shows that hold, which is now the only one, and can break it.
-	if a, ok := core.ActivityOf(p); !ok || !a.Holding("a") {
-		t.Errorf("ActivityOf returned %v, %v; want the hold of a", a, ok)
-	}
-	if all, err := core.List(ctx, p, ""); err != nil || len(all) != 1 {
-		t.Errorf("List returned %v, %v; want one lock", all, err)
-	}
-	_, err = core.Check(ctx, p)
-	check("Check", err)
-	if n, err := core.Break(ctx, p, core.KindLock, "a"); err != nil || n != 1 {
-		t.Errorf("Break returned %v, %v; want 1, nil", n, err)
-	}
+		if a, ok := core.ActivityOf(p); !ok || !a.Holding("a") {
+			t.Errorf("ActivityOf returned %v, %v; want the hold of a", a, ok)
+		}
+		if all, err := core.List(ctx, p, ""); err != nil || len(all) != 1 {
+			t.Errorf("List returned %v, %v; want one lock", all, err)
+		}
+		if n, err := core.Break(ctx, p, core.KindLock, "a"); err != nil || n != 1 {
+			t.Errorf("Break returned %v, %v; want 1, nil", n, err)
+		}
+	})
+	t.Run("Check tests the provider", func(t *testing.T) {
+		_, err := core.Check(ctx, openWrappedTwice(t))
+		expectError(t, err, nil)
+	})
 }
 
 // A user's wrapper without Unwrap hides the optional methods of what it wraps. The functions that need them return
@@ -122,11 +133,16 @@ func TestWithoutUnwrapOptionalMethodsAreUnsupported(t *testing.T) {
 		"Check":      errorOf(core.Check(ctx, p)),
 		"ReadValue":  errorOf(core.ReadValue(ctx, lock)),
 		"WriteValue": core.WriteValue(ctx, struct{ core.Handle }{h}, "x"),
-		// WithTerms does not even follow Unwrap, because its result would bypass the wrapper.
-		"WithTerms": errorOf(core.WithTerms(wrappedLock{p.NewLock("b")}, core.Terms{}).Acquire(ctx)),
 	} {
 		if !errors.Is(err, errors.ErrUnsupported) {
 			t.Errorf("%s returned %v, want ErrUnsupported", name, err)
 		}
 	}
+}
+
+// WithTerms refuses a user's wrapper even if that has Unwrap, because the lock that it returned would bypass the wrapper.
+func TestWithTermsDoesNotFollowUnwrap(t *testing.T) {
+	withUnwrap := wrappedLock{open(t, nil).NewLock("a")}
+	_, err := core.WithTerms(withUnwrap, core.Terms{}).Acquire(t.Context())
+	expectError(t, err, errors.ErrUnsupported)
 }

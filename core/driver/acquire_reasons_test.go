@@ -27,12 +27,12 @@ func TestAnOutageBeforeTheQueueIsLoggedUntilItEnds(t *testing.T) {
 		// An acquire tells its waitReasons of each step, and those write the log. The test makes the same calls.
 		reasons := &f.lock(e, "a").(*lockMode).newAttempt(t.Context()).reasons
 		reasons.forEpoch(t.Context(), core.ErrUnavailable) // The server cannot be confirmed.
-		time.Sleep(quietTime * 3 / 2)                      // The log says "still trying".
-		reasons.enterQueue()                               // The server is back, and the log says "works again".
+		time.Sleep(quietTime * 3 / 2)                      // The outage becomes long enough to be logged.
+		reasons.enterQueue()                               // The server is back, which is logged too.
 		reasons.request.Finish(resultOf(context.Canceled)) // The caller gives up, which alone would log no recovery.
 	})
 
-	for _, want := range []string{"still trying", "works again"} {
+	for _, want := range []string{"the backend is unavailable; still trying", "the backend works again"} {
 		if !strings.Contains(logged.String(), want) {
 			t.Errorf("the log is %q, want %q in it", logged.String(), want)
 		}

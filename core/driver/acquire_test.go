@@ -53,7 +53,7 @@ func TestAnInvalidNameIsReportedBeforeAnInvalidLimit(t *testing.T) {
 	const name, limit = "", 0
 	f := &fakeBackend{}
 	_, err := f.engine(t, nil).NewSemaphore(name, limit, fakeClaimer{f, name}).Acquire(t.Context())
-	if !strings.Contains(err.Error(), "name") {
+	if !strings.Contains(err.Error(), "the name is empty") {
 		t.Errorf("%v, want the invalid name to be reported first", err)
 	}
 }
@@ -217,8 +217,8 @@ func (w wakingClaimer) Wake() (<-chan struct{}, func(), error) {
 	return w.wake, func() { w.stopped.Store(true) }, nil
 }
 
-// While another process holds the lock, a waiter polls with growing pauses. When the backend notifies it of the
-// release, the waiter gets the lock at once, and unsubscribes.
+// While another process holds the lock, a waiter asks the server, subscribes to notifications, asks again at once,
+// and then polls with growing pauses.
 func TestTheWaitLoop(t *testing.T) {
 	const (
 		heldFor = 10 * time.Second
@@ -228,29 +228,22 @@ func TestTheWaitLoop(t *testing.T) {
 		longestPause = time.Second
 		rampUp       = firstPause * (1 + 2 + 4 + 8 + 16) // the five pauses below longestPause
 
-		earlyRequests  = 2 + 5 // one before and one after subscribing, and one after each pause of rampUp
-		fewestRequests = earlyRequests + int((heldFor-rampUp)/longestPause)
-		mostRequests   = earlyRequests + int((heldFor-rampUp/2)/(longestPause/2))
+		earlyRequests  = 2 + 5                                                    // one before and one after subscribing, and one after each pause of rampUp
+		fewestRequests = earlyRequests + int((heldFor-rampUp)/longestPause)       // if no pause is shortened
+		mostRequests   = earlyRequests + int((heldFor-rampUp/2)/(longestPause/2)) // if each is halved
 	)
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{}
-		holder := acquire(t, f.lock(f.engine(t, nil), "a"))
+		holdUntilCleanup(t, f.lock(f.engine(t, nil), "a"))
 		start := time.Now()
 		var requests []time.Duration
 		f.onClaim = func(context.Context) error {
 			requests = append(requests, time.Since(start))
 			return nil
 		}
-		notifier := newWakingClaimer(f, "a")
-		waiter := f.engine(t, nil).NewLock("a", notifier)
-		grantedAfter := make(chan time.Duration)
-		go func() {
-			h := acquire(t, waiter)
-			grantedAfter <- time.Since(start)
-			h.Release(t.Context())
-		}()
+		notifier := newWakingClaimer(f, "a") // It accepts the subscription, but sends nothing.
+		startAcquire(t.Context(), f.engine(t, nil).NewLock("a", notifier))
 
-		// The waiter polls.
 		time.Sleep(heldFor)
 		synctest.Wait()
 		if requests[0] != 0 || requests[1] != 0 || requests[2] > firstPause {
@@ -259,11 +252,25 @@ func TestTheWaitLoop(t *testing.T) {
 		if n := len(requests); n < fewestRequests || n > mostRequests {
 			t.Errorf("%d requests, want %d to %d", n, fewestRequests, mostRequests)
 		}
+	})
+}
 
-		// The notification ends the wait.
+// When the backend notifies a waiter that another process has released the lock, the waiter gets it at once, without
+// waiting for its next poll, and unsubscribes.
+func TestANotificationEndsTheWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakeBackend{}
+		holder := acquire(t, f.lock(f.engine(t, nil), "a"))
+		notifier := newWakingClaimer(f, "a")
+		result := startAcquire(t.Context(), f.engine(t, nil).NewLock("a", notifier))
+		time.Sleep(10 * time.Second) // The pauses between the waiter's polls grow to their limit of 1 s.
+		synctest.Wait()
+
+		released := time.Now()
 		holder.Release(t.Context())
 		notifier.wake <- struct{}{}
-		wantSame(t, "the time of the grant", <-grantedAfter, heldFor)
+		wantSame(t, "the error of Acquire", <-result, nil)
+		wantSame(t, "the time from the release to the grant", time.Since(released), 0)
 		synctest.Wait()
 		wantSame(t, "the waiter has unsubscribed", notifier.stopped.Load(), true)
 	})
@@ -329,19 +336,12 @@ func TestOnlyTheHeadOfTheLocalQueueAsksTheServer(t *testing.T) {
 }
 
 // A backend calls GiveBack to undo a request whose outcome is unknown. The engine retries that release in the
-// background until it succeeds, or until GiveBackTimeout has passed, and then tells the observer.
-func TestBackgroundReleaseIsRetriedUntilItsTimeout(t *testing.T) {
-	const (
-		failures        = 2
-		giveBackTimeout = 10 * time.Second // the default
-	)
+// background, and stops at the first success, without telling the observer of a failure.
+func TestBackgroundReleaseIsRetriedUntilItSucceeds(t *testing.T) {
+	const failures = 2
 	synctest.Test(t, func(t *testing.T) {
-		events := make(chan core.Event, 1)
-		e := new(fakeBackend).engine(t, func(c *Config) {
-			c.Observer = core.ObserverFunc(func(_ context.Context, ev core.Event) { events <- ev })
-		})
-
-		// The server comes back.
+		var events []core.EventType
+		e := new(fakeBackend).engine(t, recordEventTypes(&events))
 		calls := 0
 		e.GiveBack(func(context.Context) error {
 			calls++
@@ -350,11 +350,23 @@ func TestBackgroundReleaseIsRetriedUntilItsTimeout(t *testing.T) {
 			}
 			return nil
 		})
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // far beyond the 10 s for which the engine retries by default
 		synctest.Wait()
 		wantSame(t, "calls of the release", calls, failures+1)
+		wantSame(t, "the number of events", len(events), 0)
+	})
+}
 
-		// The server stays down.
+// A backend calls GiveBack to undo a request whose outcome is unknown. If the server stays down, the engine retries
+// that release in the background until GiveBackTimeout has passed, and then tells the observer.
+func TestBackgroundReleaseIsRetriedUntilItsTimeout(t *testing.T) {
+	const giveBackTimeout = 10 * time.Second // the default
+	synctest.Test(t, func(t *testing.T) {
+		events := make(chan core.Event, 1)
+		e := new(fakeBackend).engine(t, func(c *Config) {
+			c.Observer = core.ObserverFunc(func(_ context.Context, ev core.Event) { events <- ev })
+		})
+
 		start := time.Now()
 		e.GiveBack(func(context.Context) error { return errDown })
 		ev := <-events
@@ -395,8 +407,8 @@ func TestCloseEndsBackgroundReleases(t *testing.T) {
 	})
 }
 
-// Engine.Retry, the wait loop, repeats its attempt while the lock is held, and returns the first error that is not
-// transient. It reports why it waits once, and not again for each attempt with the same result.
+// Engine.Retry, the wait loop, repeats its attempt while the lock is held, and returns the first error that the backend
+// has not marked as transient. It reports why it waits once, and not again for each attempt with the same result.
 func TestAnErrorEndsTheWaitLoop(t *testing.T) {
 	const attemptsThatFindAHolder = 3
 	synctest.Test(t, func(t *testing.T) {
@@ -406,7 +418,7 @@ func TestAnErrorEndsTheWaitLoop(t *testing.T) {
 			if attempts <= attemptsThatFindAHolder {
 				return nil, core.ErrNotAcquired
 			}
-			return nil, errDown
+			return nil, errDown // a plain error, without that mark
 		}
 		reports := 0
 		reportReason := func(error) { reports++ }

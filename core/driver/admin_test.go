@@ -31,15 +31,22 @@ func (p fakeProvider) NewLock(name string) core.Lock { return p.lock(p.Engine, n
 // this lock is no failure, but an outage is.
 func TestCheckLocking(t *testing.T) {
 	const checkLock = "distlock check" // the name that CheckLocking uses
-	f := &fakeBackend{}
-	p := fakeProvider{f, f.engine(t, nil)}
-	wantSame(t, "the error on a working backend", CheckLocking(t.Context(), p), nil)
-	wantSame(t, "the lock is held after the check", f.held(checkLock), false)
 
-	otherCheck := acquire(t, p.NewLock(checkLock))
-	wantSame(t, "the error during another check", CheckLocking(t.Context(), p), nil)
-	otherCheck.Release(t.Context())
-
-	f.onClaim = func(context.Context) error { return errUnreachable } // which wraps errDown
-	wantError(t, "the check during an outage", CheckLocking(t.Context(), p), errDown)
+	t.Run("a free lock is left free", func(t *testing.T) {
+		f := &fakeBackend{}
+		p := fakeProvider{f, f.engine(t, nil)}
+		wantSame(t, "the error of the check", CheckLocking(t.Context(), p), nil)
+		wantSame(t, "the lock is held after the check", f.held(checkLock), false)
+	})
+	t.Run("another check holds the lock", func(t *testing.T) {
+		f := &fakeBackend{}
+		p := fakeProvider{f, f.engine(t, nil)}
+		holdUntilCleanup(t, p.NewLock(checkLock))
+		wantSame(t, "the error of the check", CheckLocking(t.Context(), p), nil)
+	})
+	t.Run("the server is down", func(t *testing.T) {
+		f := &fakeBackend{onClaim: func(context.Context) error { return errUnreachable }} // which wraps errDown
+		p := fakeProvider{f, f.engine(t, nil)}
+		wantError(t, "the check", CheckLocking(t.Context(), p), errDown)
+	})
 }

@@ -100,7 +100,7 @@ func TestLimitPause(t *testing.T) {
 	const (
 		ms        = time.Millisecond
 		pause     = time.Second
-		margin    = 10 * ms // as in LimitPause
+		margin    = 10 * ms // a constant of LimitPause
 		roundTrip = 50 * ms
 		lastPoll  = 2*roundTrip + margin // before the deadline
 	)
@@ -125,7 +125,7 @@ func TestLimitPause(t *testing.T) {
 func TestPollingWaitLooksBeforeItsDeadline(t *testing.T) {
 	const (
 		timeout  = time.Second
-		lastPoll = 10 * time.Millisecond // before the deadline; see LimitPause
+		lastPoll = 10 * time.Millisecond // how long before the deadline the engine polls a server that replies at once
 	)
 	synctest.Test(t, func(t *testing.T) {
 		f := new(fakeBackend)

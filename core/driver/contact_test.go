@@ -53,26 +53,31 @@ func TestAHolderInTheLocalQueueCountsAsAContact(t *testing.T) {
 // that queues behind another of its process inherits that waiter's contact, and so outlasts a refusal of its own
 // first request.
 func TestAWaiterInheritsTheContactOfTheOneAhead(t *testing.T) {
-	const roundTrip = time.Millisecond // of the server of newHeldLock
+	const roundTrip = time.Millisecond // how long the fake server takes to reply
 	denied := errorOf(core.Denied)
-	for _, replyToFirst := range []error{core.ErrNotAcquired, denied} {
-		synctest.Test(t, func(t *testing.T) {
-			l, server := newHeldLock(t)
-			hadContact := AsReturningStandby(t.Context()) // It marks a caller that has reached the backend earlier.
-			firstCtx, cancelFirst := context.WithCancel(hadContact)
-			startAcquire(firstCtx, l)
-			second := startAcquire(t.Context(), l) // It queues while the first request is in flight.
+	for name, replyToFirst := range map[string]error{
+		"the first waiter finds the lock held":                          core.ErrNotAcquired,
+		"the first waiter is refused, and has only its earlier contact": denied,
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				l, server := newHeldLock(t)                   // Another process holds the lock.
+				hadContact := AsReturningStandby(t.Context()) // It marks a caller that has reached the backend earlier.
+				firstCtx, cancelFirst := context.WithCancel(hadContact)
+				startAcquire(firstCtx, l)
+				second := startAcquire(t.Context(), l) // It queues while the first request is in flight.
 
-			// The first waiter gets its reply, and gives up.
-			server.replyFromNowOn(replyToFirst)
-			time.Sleep(10 * roundTrip)
-			cancelFirst()
+				// The first waiter gets its reply, and gives up.
+				server.replyFromNowOn(replyToFirst)
+				time.Sleep(10 * roundTrip)
+				cancelFirst()
 
-			// The server refuses the logins of the second waiter for a while, and then grants the lock.
-			server.replyFromNowOn(denied)
-			time.Sleep(time.Second)
-			server.grantFromNowOn()
-			wantSame(t, "the error of the second waiter", <-second, nil)
+				// The server refuses the logins of the second waiter for a while, and then grants the lock.
+				server.replyFromNowOn(denied)
+				time.Sleep(time.Second)
+				server.grantFromNowOn()
+				wantSame(t, "the error of the second waiter", <-second, nil)
+			})
 		})
 	}
 }

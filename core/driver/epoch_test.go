@@ -76,7 +76,7 @@ func TestFailedChecksAreTheReasonOfAWaitAndAStall(t *testing.T) {
 
 // With the option Failover, each TryAcquire during an outage needs a new check of the primary, and fails with it.
 // The engine repeats failed checks at growing intervals, but a new call does not wait for those: its check is sent
-// minCheckInterval after the previous one, the least distance that the engine allows.
+// minCheckInterval (250 ms) after the previous one, the least distance that the engine allows.
 func TestANewAcquireDoesNotWaitForTheBackoffOfTheChecks(t *testing.T) {
 	const (
 		calls      = 5                // enough for a growing interval to show
@@ -124,35 +124,47 @@ func TestATryInThePauseOutlastsAFailedCheckOnlyDuringItsEpoch(t *testing.T) {
 	})
 }
 
-// AwaitPause waits until grants resume after a failover, without taking a lock, and returns true. The observer is
-// told of the pause and of its end, once. Without the option Failover, or after Close, AwaitPause returns false.
+// With the option Failover, no lock is granted for testPause (20 s) after a failover. AwaitPause waits for the end of
+// that pause without taking a lock, and reports whether it has come.
 func TestAwaitPause(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p := newlyPromotedPrimary()
-		withoutFailover := p.engine(t, nil)
-		wantSame(t, "AwaitPause without the option", withoutFailover.AwaitPause(t.Context()), false)
+	t.Run("it waits for the pause, of which the observer is told once", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			p := newlyPromotedPrimary() // The fake server also records the observer's events about the pause.
+			e := p.open(t)
+			start := time.Now()
+			wantSame(t, "AwaitPause", e.AwaitPause(t.Context()), true)
+			wantSame(t, "the duration of AwaitPause", time.Since(start), testPause)
 
-		e := p.open(t)
-		start := time.Now()
-		wantSame(t, "AwaitPause with the option", e.AwaitPause(t.Context()), true)
-		wantSame(t, "the duration of AwaitPause", time.Since(start), testPause)
-		acquire(t, p.lock(e, "x")) // It must not repeat the events.
-		wantSame(t, "events", fmt.Sprint(p.events), fmt.Sprint([]core.EventType{core.EventDegraded, core.EventRecovered}))
-
-		e.Close()
-		wantSame(t, "AwaitPause after Close", e.AwaitPause(t.Context()), false)
+			acquire(t, p.lock(e, "x")) // It must not repeat the events.
+			beginAndEnd := []core.EventType{core.EventDegraded, core.EventRecovered}
+			wantSame(t, "events", fmt.Sprint(p.events), fmt.Sprint(beginAndEnd))
+		})
+	})
+	t.Run("it returns false without the option", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			withoutFailover := newlyPromotedPrimary().engine(t, nil)
+			wantSame(t, "AwaitPause", withoutFailover.AwaitPause(t.Context()), false)
+		})
+	})
+	t.Run("it returns false after Close", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			e := settledPrimary().open(t) // The pause is long over.
+			wantSame(t, "AwaitPause before Close", e.AwaitPause(t.Context()), true)
+			e.Close()
+			wantSame(t, "AwaitPause after Close", e.AwaitPause(t.Context()), false)
+		})
 	})
 }
 
-// Two waiters are queued within their process during a failover and its whole pause. They then get the lock under the
-// new primary without starting over: the first from the server, and the second by a local hand-off. The second hold
-// is tied to that primary, so another failover ends it.
+// With the option Failover, no lock is granted for testPause (20 s) after a failover. Two waiters are queued within
+// their process for all that time. The first then gets the lock from the new primary, and hands it to the second
+// without a request. That second hold is tied to the new primary too, so another failover ends it.
 func TestWaitersInTheLocalQueueMoveToTheNewEpoch(t *testing.T) {
 	const blockedFor = 3 * testPause // The failover and its pause are long over by then.
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
 		e := p.open(t)
-		e.cfg.LocalHandoff = Handoff{Count: 1, For: time.Hour}
+		e.cfg.LocalHandoff = Handoff{Count: 1, For: time.Hour} // A release may pass the hold to the next waiter, once.
 		l := p.lock(e, "x")
 		start := time.Now()
 
@@ -204,8 +216,8 @@ func TestAWaiterWhoseTurnComesInThePauseSendsNothing(t *testing.T) {
 }
 
 // With the option Failover, a call starts over (in a new "epoch") if a connection has reached another server during its
-// request. If that happens to every request, TryAcquire gives up after maxTries of them, and says that the primary is
-// not confirmed.
+// request. If that happens to every request, TryAcquire gives up after maxTries (3) of them, and says that the
+// primary is not confirmed.
 func TestATryFailsIfEachOfItsEpochsEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary() // the server "a"

@@ -46,34 +46,45 @@ func recordEventTypes(types *[]core.EventType) func(*Config) {
 	}
 }
 
-// The observer sees an export as a release, and an import as an acquire. Neither leaks the context of its
-// request, which the engine would otherwise keep in memory until Close.
+// The observer sees an export as a release, and an import as an acquire. A release of the exported handle, as by a
+// deferred call, is no further event, and leaves the lock to the importer.
 func TestExportAndImportAreReleaseAndAcquire(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakeBackend{}
+		var events []core.EventType
+		l := f.exportableLock(f.engine(t, recordEventTypes(&events)))
+		h := acquire(t, l)
+
+		text := export(t, h)
+		wantSame(t, "the error of Release after Export", h.Release(t.Context()), nil)
+		wantSame(t, "the lock is still held at the server", f.held("a"), true)
+		imported, err := core.Import(t.Context(), l, text)
+		wantSame(t, "the error of Import", err, nil)
+		defer imported.Release(t.Context())
+
+		if want := []core.EventType{core.EventAcquired, core.EventReleased, core.EventAcquired}; !slices.Equal(events, want) {
+			t.Errorf("the events are %v, want %v", events, want)
+		}
+	})
+}
+
+// Export and Import cancel the contexts of their requests, which the engine would otherwise keep in memory until Close.
+func TestExportAndImportEndTheContextsOfTheirRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var requests []context.Context
 		record := func(ctx context.Context) error {
 			requests = append(requests, ctx)
 			return nil
 		}
+		// Export sends a renewal, and Import a claim.
 		f := &fakeBackend{onClaim: record, onRenew: func(ctx context.Context, _ int) error { return record(ctx) }}
-		var events []core.EventType
-		l := f.exportableLock(f.engine(t, recordEventTypes(&events)))
+		l := f.exportableLock(f.engine(t, nil))
 		h := acquire(t, l)
-
-		// After the export, a release of the old handle leaves the lock to the importer.
-		text := export(t, h)
-		if err := h.Release(t.Context()); err != nil || !f.held("a") {
-			t.Errorf("Release after Export: %v, held at the server: %t; want nil and true", err, f.held("a"))
-		}
-		imported, err := core.Import(t.Context(), l, text)
-		if err != nil {
-			t.Fatal(err)
-		}
+		imported, err := core.Import(t.Context(), l, export(t, h))
+		wantSame(t, "the error of Import", err, nil)
 		defer imported.Release(t.Context())
 
-		if want := []core.EventType{core.EventAcquired, core.EventReleased, core.EventAcquired}; !slices.Equal(events, want) {
-			t.Errorf("the events are %v, want %v", events, want)
-		}
+		wantSame(t, "requests of Acquire, Export and Import", len(requests), 3)
 		for i, ctx := range requests {
 			if ctx.Err() == nil {
 				t.Errorf("the context of request %d has not ended", i)

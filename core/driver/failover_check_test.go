@@ -12,76 +12,120 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
-// The report of a health check tells an operator what a failover would do to the locks, for each way in which a
-// provider can be set up.
+// With the option Failover, the report of a health check tells an operator how long grants pause after a failover,
+// and how soon the server's address (a DNS name, say) must lead all clients to the new primary.
 func TestWhatAReportSaysAboutFailover(t *testing.T) {
-	const hasFollower, noFollower = true, false // whether the provider looks for a new primary; see Follower
-	on := &Failover{pause: 20 * time.Second}
-	var off *Failover
-	var report core.Report
-	WarnOfMarker(&report, "DEL marker") // the backend's command that removes what the option has stored
+	// Holds on the old primary last for up to 10 s after the address has moved, and must end within the pause.
+	// A pause of 20 s, less 1 % for clock drift, leaves 19.8 s - 10 s = 9.8 s for the move.
+	f := &Failover{pause: 20 * time.Second}
+	const want = "ends all holds and pauses grants for 20s, as a restart does; that keeps one holder if (not checked) " +
+		"all processes have this option and address, the address moves for all within 9.8s"
 
-	for _, c := range []struct{ text, want string }{
-		// With the option Failover, the text names the pause.
-		{text: on.Describe(hasFollower), want: "pauses grants for 20s"},
-		// It also says how soon the address must move: the pause less 1 % for clock drift, less the 10 s of trustFor.
-		{text: on.Describe(hasFollower), want: "for all within 9.8s"},
+	const looksForANewPrimary = true
+	if got := f.Describe(looksForANewPrimary); !strings.HasPrefix(got, want) {
+		t.Errorf("the text is %q, want it to begin with %q", got, want)
+	}
+}
 
-		// Without the option, it says for how long there may be two holders.
-		{text: off.Describe(hasFollower), want: "until the next check"},
-		{text: off.Describe(noFollower), want: "for as long as the former primary serves"},
-
-		// If the provider cannot find a new primary, the text ends with the reason.
-		{text: DescribeUnlimitedOverlap("a proxy hides it"), want: "connections, because a proxy hides it"},
-
-		// If only other processes have the option, a warning says how to clean up after them.
-		{text: fmt.Sprint(report.Warnings), want: "run: DEL marker"},
+// Without the option Failover, a failover may give a lock two holders. The report of a health check says for how
+// long, which depends on whether the provider regularly checks its address for a new primary.
+func TestWhatAReportSaysWithoutFailover(t *testing.T) {
+	var withoutOption *Failover
+	for looksForANewPrimary, want := range map[bool]string{
+		true:  "may give two holders, until the next check of the address",
+		false: "may give two holders, for as long as the former primary serves its connections",
 	} {
-		if !strings.Contains(c.text, c.want) {
-			t.Errorf("the text is %q, want %q in it", c.text, c.want)
+		if got := withoutOption.Describe(looksForANewPrimary); !strings.HasPrefix(got, want) {
+			t.Errorf("the text is %q, want it to begin with %q", got, want)
 		}
 	}
 }
 
-// Settled(since) tells a backend whether all its requests since that time have reached one server, whose pause after
-// a failover is over. Only then may the backend change the holds of others by what those requests have returned.
+// If a provider cannot find the new primary after a failover, the report of a health check gives the backend's reason.
+func TestAReportSaysWhyANewPrimaryIsNotFound(t *testing.T) {
+	const want = "may give two holders, for as long as the former primary serves its connections, because a proxy hides it"
+	wantSame(t, "the text", DescribeUnlimitedOverlap("a proxy hides it"), want)
+}
+
+// Processes with the option Failover store a marker on the server. A process without the option that finds the marker
+// warns the operator, and quotes the backend's command that deletes it.
+func TestAReportWarnsOfTheMarkerOfOtherProcesses(t *testing.T) {
+	var report core.Report
+	WarnOfMarker(&report, "DEL marker")
+
+	const want = "so a failover can still give two holders: set it here too; if no process sets it any more, run: DEL marker"
+	if got := fmt.Sprint(report.Warnings); !strings.Contains(got, want) {
+		t.Errorf("the warnings are %s, want %q in them", got, want)
+	}
+}
+
+// Settled(since) tells a backend whether it may rely on the replies to its requests since that time. It may not while
+// grants pause after a failover, which they do for testPause (20 s) from the first check of the new primary.
 func TestRequestsAreSettledOnOneServerAfterItsPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := newlyPromotedPrimary().open(t) // on the server "a"
+		e := newlyPromotedPrimary().open(t)
 		f := e.cfg.Failover
-		start := time.Now()
-		var off *Failover
-
-		// As long as no failover can be known, everything counts as settled.
-		wantSame(t, "settled without the option", off.Settled(start), true)
-		wantSame(t, "settled before the first check of the server", f.Settled(start), true)
-
-		// The first check, at the time start, begins the pause.
+		firstCheck := time.Now()
 		wantSame(t, "the error of the first check", checkNow(t, e), nil)
+
 		time.Sleep(testPause - time.Nanosecond)
-		wantSame(t, "settled in the pause", f.Settled(start), false)
+		wantSame(t, "settled in the pause", f.Settled(firstCheck), false)
 		time.Sleep(time.Nanosecond)
-		wantSame(t, "settled after the pause", f.Settled(start), true)
+		wantSame(t, "settled after the pause", f.Settled(firstCheck), true)
 
 		// An earlier request may have reached any server.
-		wantSame(t, "settled since before the first check", f.Settled(start.Add(-time.Nanosecond)), false)
+		wantSame(t, "settled since before the first check", f.Settled(firstCheck.Add(-time.Nanosecond)), false)
+	})
+}
 
-		// The provider has been idle during the pause, but finds the same server again.
+// Settled tells a backend whether it may rely on the replies to its requests. It may as long as the provider cannot
+// know of a failover: without the option Failover, and before the first check of the server.
+func TestRequestsAreSettledWhileNoFailoverIsKnown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var withoutOption *Failover
+		wantSame(t, "settled without the option", withoutOption.Settled(time.Now()), true)
+
+		unchecked := newlyPromotedPrimary().open(t).cfg.Failover
+		wantSame(t, "settled before the first check", unchecked.Settled(time.Now()), true)
+	})
+}
+
+// Settled(since) tells a backend whether all its requests since that time have reached one server. An idle provider
+// makes no checks of the server, but that gap does not matter if it then finds the same one again.
+func TestRequestsStaySettledAfterIdleness(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := newlyPromotedPrimary().open(t) // on the server "a"
+		firstCheck := time.Now()
+		wantSame(t, "the error of the first check", checkNow(t, e), nil)
+		time.Sleep(testPause) // The 20 s of the pause after a failover pass. A check is trusted for only 10 s.
+
 		wantSame(t, "the error of the second check", checkNow(t, e), nil)
-		f.Connected("a")
-		wantSame(t, "settled after idleness on the same server", f.Settled(start), true)
+		e.cfg.Failover.Connected("a")
+		wantSame(t, "settled since the first check", e.cfg.Failover.Settled(firstCheck), true)
+	})
+}
 
-		// One connection reaches another server. The next check confirms "a", and closes that connection.
+// Settled(since) tells a backend whether all its requests since that time have reached one server. Once a connection
+// has reached another server, that is true only of requests after the next check, which closes that connection.
+func TestAConnectionToAnotherServerUnsettlesRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := settledPrimary().open(t) // on the server "a"
+		f := e.cfg.Failover
+		firstCheck := time.Now()
+		wantSame(t, "the error of the first check", checkNow(t, e), nil)
+		time.Sleep(time.Second)
+
 		f.Connected("b")
-		wantSame(t, "settled with a connection to another server", f.Settled(time.Now()), false)
-		wantSame(t, "the error of the third check", checkNow(t, e), nil)
-		wantSame(t, "settled since before that connection", f.Settled(start), false)
-		wantSame(t, "settled since the third check", f.Settled(time.Now()), true)
+		wantSame(t, "settled while that connection is open", f.Settled(time.Now()), false)
+
+		wantSame(t, "the error of the second check", checkNow(t, e), nil)
+		wantSame(t, "settled since the first check", f.Settled(firstCheck), false)
+		wantSame(t, "settled since the second check", f.Settled(time.Now()), true)
 	})
 }
 
 // With the option Failover, a connection that reaches another server brings the next check of the primary forward:
-// it comes minCheckInterval after the previous one, instead of checkInterval.
+// it comes minCheckInterval (250 ms) after the previous one, instead of checkInterval (3 s).
 func TestAConnectionToAnotherServerHurriesTheCheck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary() // the server "a"
@@ -98,12 +142,12 @@ func TestAConnectionToAnotherServerHurriesTheCheck(t *testing.T) {
 	})
 }
 
-// With the option Failover, a provider that holds a lock checks the primary every checkInterval. Verify, which a
-// provider calls when it opens, makes the same check. So an acquire soon afterwards causes no second one.
+// With the option Failover, a provider that holds a lock checks the primary every checkInterval (3 s). Verify, which a
+// provider calls when it opens, makes the same check. An acquire repeats that check only if it is nearly due again.
 func TestARecentVerifyReplacesARegularCheck(t *testing.T) {
 	const (
-		jitter = checkInterval / 10       // by which a regular check may come early
-		tooOld = checkInterval - 2*jitter // From this age on, checkRegularly repeats a check.
+		jitter = checkInterval / 10       // 0.3 s, by which a regular check may come early
+		tooOld = checkInterval - 2*jitter // 2.4 s, the age from which the engine repeats a check
 	)
 	for _, c := range []struct {
 		sinceVerify time.Duration
@@ -123,48 +167,58 @@ func TestARecentVerifyReplacesARegularCheck(t *testing.T) {
 	}
 }
 
-// With the option Failover, failed checks of the primary are repeated at growing intervals. But for trustFor after a
-// successful check (during an "epoch"), holds may exist that only a quick success can save, so the interval stays short.
+// With the option Failover, failed checks of the primary are repeated at growing intervals. But for trustFor (10 s) after
+// a successful check, in its "epoch", holds may exist that only a quick success can save, so the interval stays short.
 func TestFailedChecksBackOffOnlyWithoutAnEpoch(t *testing.T) {
 	const (
-		firstRetry = 2 * minCheckInterval // the longest interval after one failure; see NewFailover
-		many       = 5                    // enough failures for the interval to grow beyond firstRetry
+		firstRetry = 500 * time.Millisecond // the engine's longest interval after one failure
+		many       = 5                      // enough failures for the interval to grow beyond firstRetry
 	)
-	synctest.Test(t, func(t *testing.T) {
-		p := settledPrimary()
-		f := p.open(t).cfg.Failover
-		intervalAfterFailures := func(failures int) (interval time.Duration) {
-			p.failChecks(errDown)
-			for range failures {
-				interval = f.checkRegularly(t.Context())
+	// check makes n regular checks that end with err, and returns the interval until the next one.
+	check := func(t *testing.T, p *fakePrimary, e *Engine, n int, err error) (interval time.Duration) {
+		p.failChecks(err)
+		for range n {
+			interval = e.cfg.Failover.checkRegularly(t.Context())
+		}
+		return interval
+	}
+
+	t.Run("the interval grows if no check has succeeded", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			p := settledPrimary()
+			e := p.open(t)
+			if got := check(t, p, e, many, errDown); got <= firstRetry {
+				t.Errorf("the interval is %v, want more than %v", got, firstRetry)
 			}
-			return interval
-		}
-		succeedOnce := func() {
-			p.failChecks(nil)
-			f.checkRegularly(t.Context())
-		}
-
-		if got := intervalAfterFailures(many); got <= firstRetry {
-			t.Errorf("in a long outage the interval is %v, want more than %v", got, firstRetry)
-		}
-
-		succeedOnce()
-		time.Sleep(trustFor) // The epoch ends.
-		if got := intervalAfterFailures(1); got > firstRetry {
-			t.Errorf("at the start of the next outage the interval is %v, want at most %v", got, firstRetry)
-		}
-
-		succeedOnce()
-		time.Sleep(checkInterval) // The next check is due, and the epoch goes on.
-		if got := intervalAfterFailures(many); got > firstRetry {
-			t.Errorf("during an epoch the interval is %v, want at most %v", got, firstRetry)
-		}
+		})
+	})
+	t.Run("a later outage begins with a short interval again", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			p := settledPrimary()
+			e := p.open(t)
+			check(t, p, e, many, errDown) // The first outage makes the interval grow.
+			check(t, p, e, 1, nil)        // A success ends that outage.
+			time.Sleep(trustFor)          // The epoch ends, so it is not what keeps the interval short.
+			if got := check(t, p, e, 1, errDown); got > firstRetry {
+				t.Errorf("the interval is %v, want at most %v", got, firstRetry)
+			}
+		})
+	})
+	t.Run("the interval stays short during an epoch", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			p := settledPrimary()
+			e := p.open(t)
+			check(t, p, e, 1, nil)    // A success begins the epoch.
+			time.Sleep(checkInterval) // After 3 s of the epoch's 10 s, the next check is due.
+			if got := check(t, p, e, many, errDown); got > firstRetry {
+				t.Errorf("the interval is %v, want at most %v", got, firstRetry)
+			}
+		})
 	})
 }
 
-// A check of the primary that finds a connection pooler stops all acquires for a while. Any other error of the class
-// Unsupported is not remembered: the next acquire succeeds as soon as the checks do.
+// A check of the primary that fails with an ordinary ErrUnsupported has no lasting effect: the next acquire succeeds as
+// soon as the checks do. The engine remembers only an error that refuses the option Failover itself, and this is none.
 func TestOnlyARefusalOfFailoverIsRemembered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
@@ -178,7 +232,7 @@ func TestOnlyARefusalOfFailoverIsRemembered(t *testing.T) {
 	})
 }
 
-// A check of the primary that gets no reply ends after checkTimeout, and reports an unreachable server. Its error
+// A check of the primary that gets no reply ends after checkTimeout (4 s), and reports an unreachable server. Its error
 // must not match DeadlineExceeded, which a caller would take for its own deadline.
 func TestACheckOfASilentServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -203,8 +257,8 @@ func TestACheckLeaksNoContext(t *testing.T) {
 	wantError(t, "the context after the request", (<-requests).Err(), context.Canceled)
 }
 
-// If the connection of a check of the primary hangs, a second read begins after half of checkTimeout. When that read
-// succeeds, the check cancels the first one and waits for it to return, so that no request is left running.
+// A check of the primary may take checkTimeout (4 s). If its read hangs, a second one begins after half of that time.
+// When that succeeds, the check cancels the first read and waits for it to return, so that no request is left running.
 func TestACheckEndsItsRequests(t *testing.T) {
 	const abortTakes = time.Millisecond // from the cancellation of the hanging read until it returns
 	synctest.Test(t, func(t *testing.T) {
@@ -237,7 +291,7 @@ func TestCloseEndsTheChecksAndTheirTimers(t *testing.T) {
 			})
 			holdUntilCleanup(t, p.lock(e, "x"))
 			expiry := e.cfg.Failover.current.Load().expiry // This timer ends the holds if no check succeeds.
-			time.Sleep(checkInterval + time.Millisecond)   // The second check has begun, and hangs.
+			time.Sleep(checkInterval + time.Millisecond)   // Checks are at most 3 s apart, so the second one now hangs.
 
 			start := time.Now()
 			e.Close()
@@ -258,13 +312,13 @@ func TestCloseEndsTheChecksAndTheirTimers(t *testing.T) {
 	})
 }
 
-// With the option Failover, a hold lasts for trustFor, less a margin for clock drift, after a check that has confirmed
-// the primary. That time counts from the latest such check, and not from the first, which the acquire has made.
+// With the option Failover, a hold lasts for trustForLessDrift (10 s, less about 1 % for clock drift) after a check that
+// has confirmed the primary. That time counts from the latest such check, and not from the first.
 func TestEachCheckExtendsTheTrust(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
 		e := p.open(t)
-		h := acquire(t, p.lock(e, "x"))
+		h := acquire(t, p.lock(e, "x")) // It makes the first check.
 		time.Sleep(time.Second)
 		wantSame(t, "the error of the second check", checkNow(t, e), nil)
 		lastSuccess := time.Now()
@@ -277,19 +331,26 @@ func TestEachCheckExtendsTheTrust(t *testing.T) {
 // CheckClaim lets a health check test a backend by claiming and releasing a lock, without an engine. A concurrent
 // check that holds the lock is no failure, but a failed claim or release is.
 func TestCheckClaim(t *testing.T) {
-	f := new(fakeBackend)
-	lock := fakeClaimer{f, "x"}
-	wantSame(t, "the error with a free lock", CheckClaim(t.Context(), lock), nil)
+	serverIsDown := func(context.Context) error { return errDown }
 
-	// The check has left the lock free, so another check can take it.
-	_, err := lock.Claim(t.Context())
-	wantSame(t, "the error of the other check's claim", err, nil)
-	wantSame(t, "the error with a held lock", CheckClaim(t.Context(), lock), nil)
-
-	freeLock := fakeClaimer{f, "y"}
-	f.onRelease = func(context.Context) error { return errDown }
-	wantError(t, "a check whose release fails", CheckClaim(t.Context(), freeLock), errDown)
-
-	f.onClaim = func(context.Context) error { return errDown }
-	wantError(t, "a check whose claim fails", CheckClaim(t.Context(), lock), errDown)
+	t.Run("a free lock is left free", func(t *testing.T) {
+		lock := fakeClaimer{new(fakeBackend), "x"}
+		wantSame(t, "the error of the check", CheckClaim(t.Context(), lock), nil)
+		_, err := lock.Claim(t.Context())
+		wantSame(t, "the error of a claim after the check", err, nil)
+	})
+	t.Run("another check holds the lock", func(t *testing.T) {
+		lock := fakeClaimer{new(fakeBackend), "x"}
+		_, err := lock.Claim(t.Context())
+		wantSame(t, "the error of the other check's claim", err, nil)
+		wantSame(t, "the error of the check", CheckClaim(t.Context(), lock), nil)
+	})
+	t.Run("the claim fails", func(t *testing.T) {
+		lock := fakeClaimer{&fakeBackend{onClaim: serverIsDown}, "x"}
+		wantError(t, "the check", CheckClaim(t.Context(), lock), errDown)
+	})
+	t.Run("the release fails", func(t *testing.T) {
+		lock := fakeClaimer{&fakeBackend{onRelease: serverIsDown}, "x"}
+		wantError(t, "the check", CheckClaim(t.Context(), lock), errDown)
+	})
 }
