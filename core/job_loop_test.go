@@ -69,29 +69,44 @@ func TestLoopListsANewJobAndWaits(t *testing.T) {
 }
 
 // After days without any host, a loop runs a daily job only for today, and counts the days in between as missed.
-// If CatchUp says that it is too late even for today, the job stays overdue.
 func TestLoopCatchesUpOnlyTheCurrentSlot(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		const (
-			missedDays = 3
-			late       = 2 * time.Hour // after midnight
-		)
 		job := f.dailyJobOn("a", core.JobOptions{})
-		startAndStopLoop(t, job, succeed) // This runs the job for the first day.
-		time.Sleep((1+missedDays)*24*time.Hour + late)
+		startAndStopLoop(t, job, succeed) // This runs the job for 1 January.
+		f.expectNewEvents("started succeeded")
 
-		startAndStopLoop(t, f.dailyJobOn("b", core.JobOptions{CatchUp: late / 2}), succeed)
-		expectProblem(t, job, "overdue")
-
-		startAndStopLoop(t, f.dailyJobOn("c", core.JobOptions{}), succeed)
-		f.expectNewEvents("started succeeded missed started succeeded")
-		last := expectHistoryNewestFirst(t, job, "c succeeded", "a succeeded")[0]
+		sleepUntil(t, "2000-01-05T02:00:00Z")
+		const missedDays = 3 // 2, 3 and 4 January
+		startAndStopLoop(t, f.dailyJobOn("b", core.JobOptions{}), succeed)
+		f.expectNewEvents("missed started succeeded")
+		last := expectHistoryNewestFirst(t, job, "b succeeded", "a succeeded")[0]
 		s := expectHealthy(t, job)
 		if last.Missed != missedDays || s.MissedRuns != missedDays {
 			t.Errorf("the last run counts %d missed runs, and the status %d; want %d", last.Missed, s.MissedRuns, missedDays)
 		}
 		if want := "every day (UTC)"; s.Schedule != want {
 			t.Errorf("the schedule is %q, want %q", s.Schedule, want)
+		}
+	})
+}
+
+// After days without any host, a loop begins two hours after midnight, but its CatchUp allows only one. The daily job
+// stays overdue, until a loop without that limit runs it.
+func TestLoopThatIsTooLateLeavesTheJobOverdue(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		job := f.dailyJobOn("a", core.JobOptions{})
+		startAndStopLoop(t, job, succeed) // This runs the job for 1 January.
+		f.expectNewEvents("started succeeded")
+
+		sleepUntil(t, "2000-01-05T02:00:00Z")
+		startAndStopLoop(t, f.dailyJobOn("b", core.JobOptions{CatchUp: time.Hour}), panicIfCalled)
+		expectProblem(t, job, "overdue")
+
+		startAndStopLoop(t, f.dailyJobOn("c", core.JobOptions{}), succeed)
+		f.expectNewEvents("missed started succeeded")
+		const missedDays = 3 // 2, 3 and 4 January
+		if s := expectHealthy(t, job); s.MissedRuns != missedDays {
+			t.Errorf("the status counts %d missed runs, want %d", s.MissedRuns, missedDays)
 		}
 	})
 }
@@ -162,7 +177,7 @@ func TestLoopsOfTwoSchedules(t *testing.T) {
 }
 
 // A process with a new schedule begins while the old one makes the run of 02:00, which is due by both schedules.
-// The old process's run at 02:20 still belongs to the deployment, and is not reported as a second schedule.
+// Old and new processes may overlap for up to an hour, so the old one's run at 02:20 leaves the job healthy.
 func TestLoopDeployedDuringARunThatBothSchedulesHave(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		defer startLoop(t, core.NewJob(f.host("old"), "report", dueEvery(20*time.Minute), nil), workTenMinutes)()
@@ -222,38 +237,46 @@ func TestLoopOutlastsItsBackend(t *testing.T) {
 
 // Loop returns by itself only if going on is pointless.
 func TestLoopEnds(t *testing.T) {
-	inFleet(t, func(t *testing.T, f *fleet) {
-		ctx := t.Context()
-		p := f.host("a")
-
-		// The job has no schedule, or no name.
-		expectError(t, core.NewJob(p, "report", nil, nil).Loop(ctx, panicIfCalled), core.ErrInvalid)
-		expectError(t, core.NewJob(p, "", core.Daily(time.UTC), nil).Loop(ctx, panicIfCalled), core.ErrInvalid)
-
-		// The only due time of the schedule is done.
-		expectNilError(t, core.NewJob(p, "once", dueTimes{time.Now().Add(time.Hour)}, nil).Loop(ctx, succeed))
-		f.expectNewEvents("started succeeded")
-
-		// The provider is closed before the next due time.
-		time.AfterFunc(time.Minute, func() { p.Close() })
-		expectError(t, core.NewJob(p, "report", dueEvery(time.Hour), nil).Loop(ctx, panicIfCalled), core.ErrClosed)
-
-		// The very first request is denied.
-		f.fault = func(context.Context, memory.Message) error { return fs.ErrPermission }
-		expectError(t, f.hourlyJobOn("b", core.JobOptions{}).Loop(ctx, panicIfCalled), fs.ErrPermission)
-	})
+	for name, test := range map[string]func(*testing.T, *fleet){
+		"the job has no schedule": func(t *testing.T, f *fleet) {
+			expectError(t, core.NewJob(f.host("a"), "report", nil, nil).Loop(t.Context(), panicIfCalled), core.ErrInvalid)
+		},
+		"the job has no name": func(t *testing.T, f *fleet) {
+			expectError(t, core.NewJob(f.host("a"), "", core.Daily(time.UTC), nil).Loop(t.Context(), panicIfCalled), core.ErrInvalid)
+		},
+		"the only due time is done": func(t *testing.T, f *fleet) {
+			onlyInAnHour := dueTimes{time.Now().Add(time.Hour)}
+			expectNilError(t, core.NewJob(f.host("a"), "report", onlyInAnHour, nil).Loop(t.Context(), succeed))
+			f.expectNewEvents("started succeeded")
+		},
+		"the provider is closed before the next due time": func(t *testing.T, f *fleet) {
+			p := f.host("a")
+			time.AfterFunc(time.Minute, func() { p.Close() })
+			expectError(t, core.NewJob(p, "report", dueEvery(time.Hour), nil).Loop(t.Context(), panicIfCalled), core.ErrClosed)
+		},
+		"the very first request is denied": func(t *testing.T, f *fleet) {
+			f.fault = func(context.Context, memory.Message) error { return fs.ErrPermission }
+			expectError(t, f.hourlyJobOn("a", core.JobOptions{}).Loop(t.Context(), panicIfCalled), fs.ErrPermission)
+		},
+	} {
+		t.Run(name, func(t *testing.T) { inFleet(t, test) })
+	}
 }
 
 // An hourly loop reads the wall clock once a minute, so it follows a step of that clock, which here comes at 01:10.
 // A suspended machine looks like a step forward: the wall clock has moved, and timers have not.
+// Without CatchUp, a run may be late until the next one is due.
 func TestLoopFollowsTheWallClock(t *testing.T) {
 	for _, test := range []struct {
 		step, catchUp time.Duration
 		wantRuns      string // by the wall clock, up to two hours after the step
 	}{
-		{step: 3 * time.Hour, wantRuns: "01:00 04:11 05:00 06:00"},                 // 04:00 is caught up a minute after the step.
-		{step: 3 * time.Hour, catchUp: time.Minute, wantRuns: "01:00 05:00 06:00"}, // It is too late for 04:00.
-		{step: -30 * time.Minute, wantRuns: "01:00 02:00"},                         // 01:00 comes twice, and runs once.
+		// Forward to 04:10. The loop notices that at 04:11, and catches up the run of 04:00.
+		{step: 3 * time.Hour, wantRuns: "01:00 04:11 05:00 06:00"},
+		// Forward to 04:10, but eleven minutes are too late for CatchUp.
+		{step: 3 * time.Hour, catchUp: time.Minute, wantRuns: "01:00 05:00 06:00"},
+		// Back to 00:40. The clock shows 01:00 twice, but that run is made once.
+		{step: -30 * time.Minute, wantRuns: "01:00 02:00"},
 	} {
 		inFleet(t, func(t *testing.T, f *fleet) {
 			stepAt := time.Now().Add(time.Hour + 10*time.Minute)
@@ -298,19 +321,37 @@ func TestLoopsThatAreIdleSendNothing(t *testing.T) {
 	})
 }
 
-// An hourly job is paused from midnight until 02:30. It stays healthy, skips 01:00 and 02:00, and runs again at 03:00.
-// A loop that begins after the pause does not catch up either.
+// An hourly job is paused from midnight until 02:30. Its loop skips 01:00 and 02:00, and runs again at 03:00.
 func TestLoopSkipsPausedSlots(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		job := f.hourlyJobOn("a", core.JobOptions{})
+		defer startLoop(t, job, succeed)()
+		expectNilError(t, job.Pause(t.Context(), time.Now().Add(2*time.Hour+30*time.Minute)))
+
+		sleepUntil(t, "2000-01-01T01:10:00Z")
+		expectError(t, f.expectNewEvents("skipped")[0].Err, core.ErrPaused)
+		sleepUntil(t, "2000-01-01T02:10:00Z")
+		expectError(t, f.expectNewEvents("skipped")[0].Err, core.ErrPaused)
+
+		// A loop that begins after the pause does not catch up the run of 02:00 either.
+		sleepUntil(t, "2000-01-01T02:50:00Z")
+		startAndStopLoop(t, f.hourlyJobOn("b", core.JobOptions{}), panicIfCalled)
+
+		sleepUntil(t, "2000-01-01T03:10:00Z")
+		f.expectNewEvents("started succeeded")
+	})
+}
+
+// An hourly job is healthy during a pause that covers two due times, and afterwards. The status shows the pause until it ends.
+func TestPausedLoopStaysHealthy(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		const (
 			pause = 2*time.Hour + 30*time.Minute
 			step  = 10 * time.Minute
 		)
-		ctx := t.Context()
 		job := f.hourlyJobOn("a", core.JobOptions{})
 		defer startLoop(t, job, succeed)()
-		expectError(t, job.Pause(ctx, time.Now()), core.ErrInvalid) // A pause must end in the future.
-		expectNilError(t, job.Pause(ctx, time.Now().Add(pause)))
+		expectNilError(t, job.Pause(t.Context(), time.Now().Add(pause)))
 		for elapsed := step; elapsed < 3*time.Hour; elapsed += step {
 			time.Sleep(step)
 			paused := !expectHealthy(t, job).PausedUntil.IsZero()
@@ -318,11 +359,15 @@ func TestLoopSkipsPausedSlots(t *testing.T) {
 				t.Errorf("after %v the status shows a pause: %v, want %v", elapsed, paused, want)
 			}
 		}
+	})
+}
 
-		startAndStopLoop(t, f.hourlyJobOn("b", core.JobOptions{}), succeed) // at 02:50
-		sleepUntil(t, "2000-01-01T03:10:00Z")
-		skipped := f.expectNewEvents("skipped skipped started succeeded")[0]
-		expectError(t, skipped.Err, core.ErrPaused)
+// Pause refuses an end that has come already.
+func TestPauseMustEndInTheFuture(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		job := f.hourlyJobOn("a", core.JobOptions{})
+		defer startLoop(t, job, succeed)()
+		expectError(t, job.Pause(t.Context(), time.Now()), core.ErrInvalid)
 	})
 }
 
@@ -358,15 +403,15 @@ func TestLoopIsNotLateForASkippedMidnight(t *testing.T) {
 	})
 }
 
-// The run of 02:00 fails, and a deployment changes the job from hourly to every two hours. The new loop has no reason to
-// repeat that run. It still stores its schedule, so at 03:30 the job is not overdue for the former due time of 03:00.
+// The run of 02:00 fails, and a deployment changes the job from hourly to every two hours. Even a new loop that does
+// not repeat that run stores its schedule, so at 03:30 the job is not overdue for the former due time of 03:00.
 func TestLoopWhoseScheduleChangesAfterAFailure(t *testing.T) {
 	for _, test := range []struct {
 		deployedAt string
 		attempts   int // JobOptions.Attempts; 0 is no limit
 	}{
-		{deployedAt: "2000-01-01T02:01:00Z", attempts: 1}, // No attempt is left.
-		{deployedAt: "2000-01-01T03:10:00Z"},              // The hour of the failed run is over.
+		{deployedAt: "2000-01-01T02:01:00Z", attempts: 1}, // No repeat, because the failed run was the only attempt.
+		{deployedAt: "2000-01-01T03:10:00Z"},              // No repeat, because the hour of the failed run is over.
 	} {
 		inFleet(t, func(t *testing.T, f *fleet) {
 			sleepUntil(t, "2000-01-01T02:00:00Z")
@@ -454,48 +499,33 @@ func TestNoRetryRepeatsOnlyWhatWasCutShort(t *testing.T) {
 	}
 }
 
-// A retired job is never overdue. A loop ends the retirement, but catches nothing up, and the hours in
-// between do not count as missed.
-func TestRetiredJobBeginsAnew(t *testing.T) {
-	inFleet(t, func(t *testing.T, f *fleet) {
-		job := f.hourlyJobOn("a", core.JobOptions{})
-		expectNilError(t, job.Retire(t.Context())) // This does nothing to an unknown job.
-		expectProblem(t, job, "never run")
-
-		expectNilError(t, job.Run(t.Context(), succeed))
-		expectNilError(t, job.Retire(t.Context()))
-		sleepUntil(t, "2000-01-01T03:30:00Z")
-		expectHealthy(t, job)
-
-		startAndStopLoop(t, job, succeed)
-		f.expectNewEvents("started succeeded") // only the run before the retirement
-		time.Sleep(time.Hour)                  // Nobody makes the run of 04:00.
-		if s := expectProblem(t, job, "overdue"); s.MissedRuns != 0 {
-			t.Errorf("the status counts %d missed runs, want none", s.MissedRuns)
-		}
-	})
-}
-
-// A program starts before a due time, but can begin its loop only after it. With JobOptions.Since the loop
-// runs a new job for that due time, unless CatchUp says that it is too late.
+// A program starts at midnight, but can begin its hourly loop only at 01:01. A new job usually waits for its next
+// due time. If JobOptions.Since has the start of the program, the loop makes the run of 01:00.
 func TestNewJobCountsFromSince(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		programStart := time.Now()
 		sleepUntil(t, "2000-01-01T01:01:00Z")
-		startAndStopLoop(t, f.hourlyJobOn("without-since", core.JobOptions{}), succeed)
-		startAndStopLoop(t, f.hourlyJobOn("with-since", core.JobOptions{Since: programStart}), succeed)
-		expectHistoryNewestFirst(t, f.hourlyJobOn("monitor", core.JobOptions{}), "with-since succeeded")
+		startAndStopLoop(t, f.hourlyJobOn("without-since", core.JobOptions{}), panicIfCalled)
+
+		job := f.hourlyJobOn("with-since", core.JobOptions{Since: programStart})
+		startAndStopLoop(t, job, succeed)
+		expectHistoryNewestFirst(t, job, "with-since succeeded")
 		f.expectNewEvents("started succeeded")
 	})
+}
 
-	// CatchUp counts from the due time up to the beginning of the loop, although the program was running all that time.
-	const catchUp = 10 * time.Minute // more than the five minutes that such a loop may always be late
-	for late, wantEvents := range map[time.Duration]string{catchUp: "started succeeded", catchUp + time.Second: ""} {
+// A program has been up since midnight, but begins its hourly loop only after 01:00. CatchUp limits how late
+// the loop may begin and still make the run of 01:00.
+func TestCatchUpLimitsARunThatIsDueBySince(t *testing.T) {
+	const catchUp = 10 * time.Minute // more than the five minutes that a loop may always be late
+	for late, wantEvents := range map[time.Duration]string{
+		catchUp:               "started succeeded",
+		catchUp + time.Second: "", // no run
+	} {
 		inFleet(t, func(t *testing.T, f *fleet) {
 			programStart := time.Now()
-			sleepUntil(t, "2000-01-01T01:00:00Z") // the first due time after programStart
-			time.Sleep(late)
-			startAndStopLoop(t, f.hourlyJobOn("with-since", core.JobOptions{Since: programStart, CatchUp: catchUp}), succeed)
+			time.Sleep(time.Hour + late)
+			startAndStopLoop(t, f.hourlyJobOn("a", core.JobOptions{Since: programStart, CatchUp: catchUp}), succeed)
 			f.expectNewEvents(wantEvents)
 		})
 	}

@@ -28,8 +28,8 @@ func defaultLogOfJobs(t *testing.T, test func(t *testing.T, f *fleet, unobserved
 	return logged.String()
 }
 
-// The default log warns of a run that blocks later ones only in a Loop. Here Run takes ten times as long as
-// the schedule's interval, and no warning appears.
+// Only a Loop logs "job is still running, and blocks later runs". Here Run takes ten times as long as
+// the schedule's interval, and that warning does not appear.
 func TestALongRunOutsideALoopIsNotLogged(t *testing.T) {
 	logged := defaultLogOfJobs(t, func(t *testing.T, _ *fleet, p *memory.Provider) {
 		expectNilError(t, core.NewJob(p, "report", dueEvery(time.Minute), nil).Run(t.Context(), workTenMinutes))
@@ -74,7 +74,7 @@ func TestAStartThatFindsItsSlotDoneLogsTheRecovery(t *testing.T) {
 		ctx := restarter.Context(t.Context())
 		expectError(t, core.NewJob(b, "report", core.Daily(time.UTC), nil).Run(ctx, panicIfCalled), core.ErrDone)
 	})
-	if !strings.Contains(logged, "works again") {
+	if !strings.Contains(logged, "the backend works again") {
 		t.Errorf("the log is %q, want the recovery", logged)
 	}
 }

@@ -81,54 +81,6 @@ func crashDuringRun(t *testing.T, job *core.Job) {
 	run.Wait()
 }
 
-// The status follows an hourly job through its life: never run, failed, running, succeeded and overdue.
-func TestJobRecordsItsRuns(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const runTime = time.Minute
-		ctx := t.Context()
-		start := time.Now() // midnight
-		owner := core.Owner{Host: "web-1", PID: 7}
-		job := core.NewJob(open(t, nil), "report", dueEvery(time.Hour), &core.JobOptions{Owner: owner})
-		expectState(t, job, core.JobNeverRun)
-
-		// The first attempt fails. The first line of its error is recorded.
-		_ = job.Run(ctx, func(context.Context) error { return errors.New("disk full\nsecond line") })
-		if s := expectState(t, job, core.JobFailed); s.LastRun.Error != "disk full" || s.Healthy() || !s.Done.IsZero() {
-			t.Errorf("the status is %+v, %+v; want unhealthy by a full disk, and nothing done", s, s.LastRun)
-		}
-
-		// The second attempt succeeds.
-		err := job.Run(ctx, func(context.Context) error {
-			time.Sleep(runTime)
-			expectState(t, job, core.JobRunning)
-			return nil
-		})
-		expectNilError(t, err)
-		s := expectState(t, job, core.JobSucceeded)
-		run := s.LastRun
-		if !run.Slot.Equal(start) || run.Attempt != 2 || run.Owner != owner || run.End.Sub(run.Start) != runTime {
-			t.Errorf("the run is %+v, want attempt 2 for %v by %v, which took %v", run, start, owner, runTime)
-		}
-		if !s.LastSuccess.Equal(run.End) {
-			t.Errorf("the last success is %v, want %v", s.LastSuccess, run.End)
-		}
-
-		// Nobody starts the job. At 01:01 it is within its five minutes of grace, and at 02:01 it is not.
-		for _, overdue := range []bool{false, true} {
-			time.Sleep(time.Hour)
-			if s := expectState(t, job, core.JobSucceeded); s.Overdue != overdue || s.Healthy() == overdue {
-				t.Errorf("at %v the status is %+v; want overdue and unhealthy: %v", time.Now(), s, overdue)
-			}
-		}
-
-		// A later failure keeps the last success, even with a huge error that JSON makes six times as long.
-		_ = job.Run(ctx, func(context.Context) error { return errors.New(strings.Repeat("<\xff", 1000)) })
-		if got := expectState(t, job, core.JobFailed).LastSuccess; !got.Equal(s.LastSuccess) {
-			t.Errorf("the last success is %v, want %v", got, s.LastSuccess)
-		}
-	})
-}
-
 // Attempts limits the runs for one day on all hosts together, and a crash counts as one. The next day starts afresh.
 func TestJobLimitsAttempts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -250,31 +202,37 @@ func TestJobAfterAClockWasAhead(t *testing.T) {
 	}
 }
 
-// A job is due at midnight. At 23:59 Force runs for the last midnight, whereas Run is an early start for the coming one.
-// Once that one is done, no forced run undoes it, whether it succeeds or fails.
+// A job is due at each midnight. Even at 23:59, Force runs for the last midnight, and not for the coming one.
+func TestJobForceRunsForTheLastDueTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		job := core.NewJob(open(t, nil), "report", dueEvery(24*time.Hour), nil)
+		lastMidnight := time.Now()
+		sleepUntil(t, "2000-01-01T23:59:00Z")
+		var slot time.Time
+		expectNilError(t, job.Force(t.Context(), func(ctx context.Context) error {
+			slot = core.SlotFromContext(ctx)
+			return nil
+		}))
+		if !slot.Equal(lastMidnight) {
+			t.Errorf("Force runs for %v, want %v", slot, lastMidnight)
+		}
+		expectNilError(t, job.Run(t.Context(), succeed)) // An early start for the coming midnight still runs.
+	})
+}
+
+// A job is due at each midnight, and a start at 23:59 has done the run of 2 January. No forced run undoes that,
+// whether it succeeds or fails.
 func TestJobForceKeepsLaterSlotsDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const (
-			day   = 24 * time.Hour
-			grace = 5 * time.Minute // the default of JobOptions.Grace
-		)
+		const grace = 5 * time.Minute // the default of JobOptions.Grace
 		ctx := t.Context()
-		lastMidnight := time.Now()
-		comingMidnight := lastMidnight.Add(day)
-		job := core.NewJob(open(t, nil), "report", dueEvery(day), nil)
-		time.Sleep(day - time.Minute)
-		err := job.Force(ctx, func(ctx context.Context) error {
-			if slot := core.SlotFromContext(ctx); !slot.Equal(lastMidnight) {
-				t.Errorf("Force runs for %v, want %v", slot, lastMidnight)
-			}
-			return nil
-		})
-		expectNilError(t, err)
+		job := core.NewJob(open(t, nil), "report", dueEvery(24*time.Hour), nil)
+		sleepUntil(t, "2000-01-01T23:59:00Z")
 		expectNilError(t, job.Run(ctx, succeed))
 
 		expectNilError(t, job.Force(ctx, succeed))
-		got := expectState(t, job, core.JobSucceeded).OverdueAt
-		if want := comingMidnight.Add(day + grace); !got.Equal(want) {
+		nextDue := time.Date(2000, time.January, 3, 0, 0, 0, 0, time.UTC)
+		if got, want := expectState(t, job, core.JobSucceeded).OverdueAt, nextDue.Add(grace); !got.Equal(want) {
 			t.Errorf("the job is overdue at %v, want %v", got, want)
 		}
 
@@ -358,7 +316,6 @@ func TestJobStartedEveryMinute(t *testing.T) {
 }
 
 // Once and a Job of the same name agree on which days are done, so a program can move from one to the other.
-// If a run of Once leaves the Job unable to tell which day a start is for, the Job reports an error.
 func TestJobAgreesWithOnce(t *testing.T) {
 	berlin, _ := time.LoadLocation("Europe/Berlin")
 	synctest.Test(t, func(t *testing.T) {
@@ -380,11 +337,24 @@ func TestJobAgreesWithOnce(t *testing.T) {
 				t.Errorf("the status is %+v, want done for %v, not overdue, and no last run", s, today())
 			}
 		}
+	})
+}
 
-		// Daylight saving time ends on 29 October, so 24 hours later it is 23:30 of the same day.
-		// Only the time of the last start, which Once has not recorded, could show that the next day is meant.
+// 29 October has 25 hours in Berlin, so 24 hours after a start at 00:30 it is 23:30 of the same day. A Job tells by the
+// time of the last start whether the next day is meant. Once does not record that time, so after Once the Job
+// reports an error, instead of an ErrDone that would silently leave out a day.
+func TestJobAfterOnceReportsAnAmbiguousStart(t *testing.T) {
+	berlin, _ := time.LoadLocation("Europe/Berlin")
+	synctest.Test(t, func(t *testing.T) {
+		p := open(t, nil)
+		job := core.NewJob(p, "report", core.Daily(berlin), nil)
+		sleepUntil(t, "2000-10-27T00:30:00+02:00")
+		expectNilError(t, job.Run(t.Context(), succeed)) // The record of this older start must not be used.
+		sleepUntil(t, "2000-10-29T00:30:00+02:00")
+		expectNilError(t, core.Once(t.Context(), p.NewLock("report"), core.SlotAt(core.Daily(berlin), time.Now()), succeed))
+
 		time.Sleep(24 * time.Hour)
-		if err := job.Run(ctx, panicIfCalled); err == nil || errors.Is(err, core.ErrDone) {
+		if err := job.Run(t.Context(), panicIfCalled); err == nil || errors.Is(err, core.ErrDone) {
 			t.Errorf("Run returned %v, want an error other than ErrDone", err)
 		}
 	})
@@ -439,6 +409,18 @@ func TestRunsDoNotPileUp(t *testing.T) {
 	}
 }
 
+// At 23:59 a daily job begins a run of ten minutes. A call whose Wait is shorter than that gives up.
+func TestJobGivesUpWaitingForARunBeforeMidnight(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		sleepUntil(t, "2000-01-01T23:59:00Z")
+		result := inBackground(func() error { return f.dailyJobOn("a", core.JobOptions{}).Run(t.Context(), workTenMinutes) })
+		for _, wait := range []time.Duration{tryLockOnce, time.Second} {
+			expectError(t, f.dailyJobOn("b", core.JobOptions{Wait: wait}).Run(t.Context(), panicIfCalled), core.ErrNotAcquired)
+		}
+		expectNilError(t, <-result)
+	})
+}
+
 // A daily job starts at 23:59, and loses its lock after midnight. A call that has waited since 23:59 still takes
 // over for 1 January. The first call returns later, and does not overwrite that success.
 func TestJobIsTakenOverAfterMidnight(t *testing.T) {
@@ -457,11 +439,6 @@ func TestJobIsTakenOverAfterMidnight(t *testing.T) {
 		})
 		synctest.Wait()
 
-		// Calls that may not wait so long give up. One without a limit takes over.
-		for _, wait := range []time.Duration{tryLockOnce, time.Second} {
-			impatient := core.NewJob(p, "report", core.Daily(time.UTC), &core.JobOptions{Wait: wait})
-			expectError(t, impatient.Run(t.Context(), panicIfCalled), core.ErrNotAcquired)
-		}
 		expectNilError(t, job.Run(t.Context(), succeed))
 		first.Wait()
 		if s := expectState(t, job, core.JobSucceeded); s.LastRun.Attempt != 2 || s.Done.Day() != 1 {

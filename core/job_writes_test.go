@@ -14,56 +14,73 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
-// The backend goes down just as the function succeeds. Job and Once keep trying to store the success until the backend
-// is back, because the work would otherwise be repeated. A caller that cancels gets ErrUnavailable before that.
-func TestFinalWriteOutlastsAnOutage(t *testing.T) {
-	const (
-		lease  = time.Hour
-		outage = lease / 2 // The lock is not lost.
-	)
-	for name, run := range map[string]func(ctx context.Context, p core.Provider, fn func(context.Context) error) error{
-		"Job": func(ctx context.Context, p core.Provider, fn func(context.Context) error) error {
+// jobAndOnce returns the two ways to run fn once for a day under the lock "report", by their names.
+func jobAndOnce() map[string]candidate {
+	return map[string]candidate{
+		"Job": func(ctx context.Context, p core.LockProvider, fn func(context.Context) error) error {
 			return core.NewJob(p, "report", core.Daily(time.UTC), nil).Run(ctx, fn)
 		},
-		"Once": func(ctx context.Context, p core.Provider, fn func(context.Context) error) error {
+		"Once": func(ctx context.Context, p core.LockProvider, fn func(context.Context) error) error {
 			return core.Once(ctx, p.NewLock("report"), midnight, fn)
 		},
-	} {
-		for _, cancelled := range []bool{false, true} {
-			inFleet(t, func(t *testing.T, f *fleet) {
-				var down atomic.Bool
-				f.lease = lease
-				f.fault = func(context.Context, memory.Message) error {
-					if down.Load() {
-						return errors.New("connection refused")
-					}
-					return nil
-				}
-				ctx, cancel := context.WithCancel(t.Context())
-				defer cancel()
-				err := run(ctx, f.host("a"), func(context.Context) error {
-					down.Store(true)
-					time.AfterFunc(outage, func() { down.Store(false) })
-					if cancelled {
-						time.AfterFunc(time.Minute, cancel)
-					}
-					return nil
-				})
+	}
+}
 
-				if cancelled {
-					if !errors.Is(err, core.ErrUnavailable) || !down.Load() {
-						t.Errorf("%s returned %v at %v, want ErrUnavailable during the outage", name, err, time.Now())
-					}
-					return
-				}
-				if err != nil || down.Load() {
-					t.Errorf("%s returned %v at %v, want nil after the outage", name, err, time.Now())
-				}
-				if name == "Job" { // Once has no history.
-					expectHistoryNewestFirst(t, f.dailyJobOn("b", core.JobOptions{}), "a succeeded")
-				}
-			})
+// unreachableWhile fails every message while down is true.
+func unreachableWhile(down *atomic.Bool) memory.Fault {
+	return func(context.Context, memory.Message) error {
+		if down.Load() {
+			return errors.New("connection refused")
 		}
+		return nil
+	}
+}
+
+// The backend goes down just as the function succeeds. Job and Once keep trying to store the success until the backend
+// is back, because the work would otherwise be repeated.
+func TestFinalWriteOutlastsAnOutage(t *testing.T) {
+	const outage = 30 * time.Minute
+	for name, run := range jobAndOnce() {
+		inFleet(t, func(t *testing.T, f *fleet) {
+			var down atomic.Bool
+			f.fault = unreachableWhile(&down)
+			f.lease = 2 * outage // The lock is not lost.
+			err := run(t.Context(), f.host("a"), func(context.Context) error {
+				down.Store(true)
+				time.AfterFunc(outage, func() { down.Store(false) })
+				return nil
+			})
+			if err != nil || down.Load() {
+				t.Errorf("%s returned %v at %v, want nil after the outage", name, err, time.Now())
+			}
+			if name == "Job" { // Once has no history.
+				expectHistoryNewestFirst(t, f.dailyJobOn("b", core.JobOptions{}), "a succeeded")
+			}
+		})
+	}
+}
+
+// The backend goes down just as the function succeeds, and the caller cancels a minute later. Job and Once then stop
+// trying to store the success, and return ErrUnavailable before the backend is back.
+func TestFinalWriteInAnOutageCanBeCancelled(t *testing.T) {
+	const outage = 30 * time.Minute
+	for name, run := range jobAndOnce() {
+		inFleet(t, func(t *testing.T, f *fleet) {
+			var down atomic.Bool
+			f.fault = unreachableWhile(&down)
+			f.lease = 2 * outage // The lock is not lost.
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			err := run(ctx, f.host("a"), func(context.Context) error {
+				down.Store(true)
+				time.AfterFunc(outage, func() { down.Store(false) })
+				time.AfterFunc(time.Minute, cancel)
+				return nil
+			})
+			if !errors.Is(err, core.ErrUnavailable) || !down.Load() {
+				t.Errorf("%s returned %v at %v, want ErrUnavailable during the outage", name, err, time.Now())
+			}
+		})
 	}
 }
 
@@ -101,39 +118,39 @@ func (h fullHandle) WriteWord(ctx context.Context, text string) error {
 	return core.WriteValue(ctx, h.Handle, text)
 }
 
-// The backend's disk is full when the function ends. Run keeps trying to store the result for a minute, and
-// then gives up, because an operator is needed.
+// The backend's disk is full when the function ends, and has space again after 50 seconds. Run tries for a minute to
+// store the result, so the history has it.
 func TestFinalWriteOutlastsARefusal(t *testing.T) {
-	const retryTime = time.Minute // see Once
-	for _, test := range []struct {
-		result  error  // of the function
-		wantRun string // in the history, if the result can be stored
-	}{
-		{result: nil, wantRun: "a succeeded"},
-		{result: errWork, wantRun: "a failed"},
-	} {
-		runUntilDiskIsFull := func(t *testing.T, f *fleet, fullFor time.Duration) (*core.Job, error) {
+	for wantRun, result := range map[string]error{"a succeeded": nil, "a failed": errWork} {
+		inFleet(t, func(t *testing.T, f *fleet) {
 			disk := &fullDisk{LockProvider: f.host("a")}
 			job := core.NewJob(disk, "report", core.Daily(time.UTC), nil)
-			return job, job.Run(t.Context(), func(context.Context) error {
-				disk.until = time.Now().Add(fullFor)
-				return test.result
+			err := job.Run(t.Context(), func(context.Context) error {
+				disk.until = time.Now().Add(50 * time.Second)
+				return result
 			})
-		}
-
-		// The disk has space again in time.
-		inFleet(t, func(t *testing.T, f *fleet) {
-			job, err := runUntilDiskIsFull(t, f, retryTime-10*time.Second)
-			expectError(t, err, test.result)
-			expectHistoryNewestFirst(t, job, test.wantRun)
+			expectError(t, err, result)
+			expectHistoryNewestFirst(t, job, wantRun)
 		})
+	}
+}
 
-		// The disk stays full. The function's own error comes first.
+// The backend's disk is full when the function ends, and stays so. Run gives up storing the result, because an operator
+// is needed. It returns the function's own error if there is one, and otherwise ErrUnavailable.
+func TestFinalWriteGivesUpAfterALongRefusal(t *testing.T) {
+	const (
+		retryTime = time.Minute   // how long the library retries a refused write
+		most      = 2 * retryTime // for two writes: that the day is done, and the record of the run
+	)
+	for _, result := range []error{nil, errWork} {
 		inFleet(t, func(t *testing.T, f *fleet) {
-			const most = 2 * retryTime // for two writes: that the day is done, and the record of the run
+			disk := &fullDisk{LockProvider: f.host("a")}
 			start := time.Now()
-			_, err := runUntilDiskIsFull(t, f, time.Hour)
-			expectError(t, err, cmp.Or(test.result, core.ErrUnavailable))
+			err := core.NewJob(disk, "report", core.Daily(time.UTC), nil).Run(t.Context(), func(context.Context) error {
+				disk.until = time.Now().Add(time.Hour)
+				return result
+			})
+			expectError(t, err, cmp.Or(result, core.ErrUnavailable))
 			if took := time.Since(start); took > most {
 				t.Errorf("Run has returned after %v, want at most %v", took, most)
 			}

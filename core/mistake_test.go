@@ -102,10 +102,11 @@ func inBackground(call func() error) chan error {
 	return result
 }
 
-// A candidate runs fn under the lock "a", after it has stored a value.
+// A candidate runs fn under a lock, after it has stored a value.
 type candidate func(ctx context.Context, p core.LockProvider, fn func(context.Context) error) error
 
 // forEachCandidate runs test in virtual time for an Election, for Once and for a Job, each with a new login.
+// All three use the lock "a".
 func forEachCandidate(t *testing.T, test func(*testing.T, *login, candidate)) {
 	for name, run := range map[string]candidate{
 		"Election": func(ctx context.Context, p core.LockProvider, fn func(context.Context) error) error {
@@ -237,31 +238,39 @@ func TestWorkUnderTheLockMakesAFirstContact(t *testing.T) {
 	})
 }
 
-// AcquireAll waits for lock a, and is then denied lock b. If b is on another backend, whose login has
-// never worked, the call fails. If b is on the same backend, it keeps trying until the permission is back.
+// AcquireAll waits for lock a, and meanwhile its login loses all permissions. The login has worked before, so the call
+// keeps trying until the permissions are back.
 func TestAcquireAllWaitsOutAMistakeOfABackendThatItHasReached(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLogin(t)
+		h := l.holdLockAElsewhere(t)
 		var acquired core.Handle
-		// acquireBoth returns when a has become free, and the backend of b denies all requests.
-		acquireBoth := func(backendOfB *login) chan error {
-			h := l.holdLockAElsewhere(t)
-			result := inBackground(func() (err error) {
-				acquired, err = core.AcquireAll(t.Context(), l.NewLock("a"), backendOfB.NewLock("b"))
-				return err
-			})
-			backendOfB.denyAll()
-			h.Release(t.Context())
-			return result
-		}
-
-		otherBackend := newLogin(t)
-		if err := <-acquireBoth(otherBackend); !core.IsMistake(err) {
-			t.Errorf("with another backend the call returned %v, want a mistake", err)
-		}
-
-		// Both locks are on the same backend.
-		l.expectSuccessAfterRepair(t, acquireBoth(l))
+		result := inBackground(func() (err error) {
+			acquired, err = core.AcquireAll(t.Context(), l.NewLock("a"), l.NewLock("b"))
+			return err
+		})
+		l.denyAll()
+		h.Release(t.Context())
+		l.expectSuccessAfterRepair(t, result)
 		runtime.KeepAlive(acquired) // The release of a dropped handle would disturb the test.
+	})
+}
+
+// AcquireAll waits for lock a, and is then denied lock b on another backend. That login has never worked, so the
+// call fails with the missing permission (IsMistake).
+func TestAcquireAllFailsOnAMistakeOfAnotherBackend(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		backendOfA := newLogin(t)
+		backendOfB := newLogin(t)
+		h := backendOfA.holdLockAElsewhere(t)
+		result := inBackground(func() error {
+			_, err := core.AcquireAll(t.Context(), backendOfA.NewLock("a"), backendOfB.NewLock("b"))
+			return err
+		})
+		backendOfB.denyAll()
+		h.Release(t.Context())
+		if err := <-result; !core.IsMistake(err) {
+			t.Errorf("the call returned %v, want a mistake", err)
+		}
 	})
 }
