@@ -56,28 +56,32 @@ func TestOnceAmongReplicas(t *testing.T) {
 }
 
 // Once runs only for a slot that is later than the last one done, to the nanosecond and in whatever zone.
-// The calls of the table are made in order, on one lock.
 func TestOnceForEarlierAndLaterSlots(t *testing.T) {
-	l := open(t, nil).NewLock("report")
-	for _, test := range []struct {
+	justAfter := midnight.Add(time.Nanosecond)
+	for name, test := range map[string]struct {
+		done []time.Time // the slots of earlier calls
 		slot time.Time
 		want error // nil if the function runs
 	}{
-		{slot: midnight},
-		{slot: midnight, want: core.ErrDone},
-		{slot: midnight.UTC(), want: core.ErrDone},
-		{slot: midnight.Add(-time.Nanosecond), want: core.ErrDone},
-		{slot: midnight.Add(time.Nanosecond)},
-		{slot: midnight, want: core.ErrDone},
-		{slot: midnight.AddDate(0, 0, 1)},
+		"the first slot":           {slot: midnight},
+		"the same slot":            {done: []time.Time{midnight}, slot: midnight, want: core.ErrDone},
+		"the same in another zone": {done: []time.Time{midnight}, slot: midnight.UTC(), want: core.ErrDone},
+		"a nanosecond earlier":     {done: []time.Time{midnight}, slot: midnight.Add(-time.Nanosecond), want: core.ErrDone},
+		"a nanosecond later":       {done: []time.Time{midnight}, slot: justAfter},
+		"the last slot but one":    {done: []time.Time{midnight, justAfter}, slot: midnight, want: core.ErrDone},
+		"the next day":             {done: []time.Time{midnight, justAfter}, slot: midnight.AddDate(0, 0, 1)},
 	} {
+		l := open(t, nil).NewLock("report")
+		for _, slot := range test.done {
+			expectNilError(t, core.Once(t.Context(), l, slot, succeed))
+		}
 		ran := false
 		err := core.Once(t.Context(), l, test.slot, func(context.Context) error {
 			ran = true
 			return nil
 		})
 		if wantRun := test.want == nil; ran != wantRun || !errors.Is(err, test.want) {
-			t.Errorf("%v: the function ran: %v, and Once returned %v; want %v and %v", test.slot, ran, err, wantRun, test.want)
+			t.Errorf("%s: the function ran: %v, and Once returned %v; want %v and %v", name, ran, err, wantRun, test.want)
 		}
 	}
 }

@@ -5,14 +5,13 @@ import (
 	"errors"
 	"testing"
 	"time"
-
-	"github.com/distlock/distlock-go/core/internal/roster"
 )
 
 // One partition fails eight times in a row, as on a bad row of a table. It runs again after a pause that doubles, and
 // from its third failure on, each time on another replica. The healthy partitions are not restarted meanwhile.
 func TestSimulatedAFailedPartitionRunsElsewhereAfterAGrowingPause(t *testing.T) {
 	const replicas, partitions, failures = 3, 12, 8
+	const movesFromFailure = 3
 	const firstPause, maxPause = time.Second, time.Minute // as documented at PartitionGroup.Run
 	const slack = 6 * time.Second                         // for another replica to notice the free partition and take it
 	simulateServiceOnEachBackend(t, func(t *testing.T, s *service) {
@@ -32,7 +31,7 @@ func TestSimulatedAFailedPartitionRunsElsewhereAfterAGrowingPause(t *testing.T) 
 			return workUntilStopped(ctx, partition)
 		})
 
-		// p0 has not recovered yet, because its pauses add up to three minutes. So each other partition has started once.
+		// The pauses of p0 add up to three minutes, so all of its starts until now have failed. The rest are healthy ones.
 		time.Sleep(2 * time.Minute)
 		s.mu.Lock()
 		if healthy := s.starts - len(times); healthy != partitions-1 {
@@ -47,7 +46,7 @@ func TestSimulatedAFailedPartitionRunsElsewhereAfterAGrowingPause(t *testing.T) 
 				t.Errorf("the pause after failure %d is %v, want %v to %v", i, took, pause, pause+slack)
 			}
 			moved := places[i] != places[i-1]
-			if wantMove := i >= roster.FailingCount; moved != wantMove {
+			if wantMove := i >= movesFromFailure; moved != wantMove {
 				t.Errorf("after failure %d the partition has moved: %t, want %t", i, moved, wantMove)
 			}
 		}
@@ -58,8 +57,9 @@ func TestSimulatedAFailedPartitionRunsElsewhereAfterAGrowingPause(t *testing.T) 
 // within their longest pause, and soon afterwards the replicas have even shares.
 func TestPartitionsAreEvenSoonAfterAnOutageOfTheirWork(t *testing.T) {
 	const replicas, partitions = 4, 12
-	const maxPause = time.Minute // of a failing partition, as documented at PartitionGroup.Run
-	const slack = 3 * settleTime // for the moves between replicas
+	const maxPause = time.Minute      // of a failing partition, as documented at PartitionGroup.Run
+	const slack = 15 * time.Second    // for the moves between replicas
+	const goodWork = 45 * time.Second // A partition counts as recovered when it has run for so long.
 	simulateService(t, withLeases, func(_ *testing.T, s *service) {
 		repaired := time.Now().Add(4 * time.Minute)
 		s.startReplicas(replicas, partitionNames(partitions), func(ctx context.Context, partition string) error {
@@ -69,8 +69,8 @@ func TestPartitionsAreEvenSoonAfterAnOutageOfTheirWork(t *testing.T) {
 			return workUntilStopped(ctx, partition)
 		})
 		s.expectRunningAfter(time.Until(repaired)+maxPause+slack, partitions)
-		// A partition that recovers later than the others may stay where it is until it has done good work.
-		s.expectEvenSharesAfter(roster.GoodWork, partitions)
+		// A partition that recovers later than the others may stay where it is until it counts as recovered.
+		s.expectEvenSharesAfter(goodWork, partitions)
 	})
 }
 
@@ -109,7 +109,7 @@ func TestPartitionsLeaveAReplicaThatStaysBrokenAfterAnOutage(t *testing.T) {
 // partitions any more.
 func TestACrashLoopStopsNoPartitionsOnceItIsKnown(t *testing.T) {
 	const healthyReplicas, partitions = 3, 12
-	const lifetime = 3 * time.Second // far below the lease
+	const lifetime = 3 * time.Second // far below the lease of 15 s
 	const warmUpCrashes, measuredCrashes = 40, 10
 	const maxStarts = partitions / (healthyReplicas + 1) // In all, one share may move; not one for each crash.
 	simulateService(t, withLeases, func(t *testing.T, s *service) {

@@ -93,13 +93,14 @@ func workUntilStopped(ctx context.Context, _ string) error {
 	return ctx.Err()
 }
 
-// startReplicas starts replicas within a second, and waits until they are at rest.
-func (s *service) startReplicas(replicas int, partitions []string, work partitionWork) {
+// startReplicas starts replicas within a second, waits until they are at rest, and returns them.
+func (s *service) startReplicas(replicas int, partitions []string, work partitionWork) (started []*replica) {
 	for range replicas {
-		s.join(partitions, work)
+		started = append(started, s.join(partitions, work))
 		time.Sleep(rand.N(time.Second / time.Duration(replicas)))
 	}
 	time.Sleep(15*time.Second + rand.N(5*time.Second))
+	return started
 }
 
 // join starts one replica, and does not wait. Its PID is its position in s.replicas, counted from 1.
@@ -132,6 +133,14 @@ func (s *service) join(partitions []string, work partitionWork) *replica {
 		_ = r.provider.Close()
 	})
 	return r
+}
+
+// setPartitions gives the replicas a new list.
+func (s *service) setPartitions(names []string, replicas ...*replica) {
+	s.t.Helper()
+	for _, r := range replicas {
+		expectError(s.t, r.SetPartitions(names), nil)
+	}
 }
 
 // run calls work, and records where and when the partition runs.

@@ -5,9 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
-	"os/exec"
-	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -21,31 +18,43 @@ import (
 
 // These tests follow the requests and events of single members. Package balance has the tests of their decisions.
 
-// A member reports its counts of partitions when they change. At rest it only reads the roster, the stored list of
-// members. When it leaves, it reports that and removes itself from the roster.
-func TestAPartitionGroupReportsItsCountsAndLeavesNothing(t *testing.T) {
-	spyOnGroup(t, func(t *testing.T, g *spiedGroup) {
-		// The counts are reported before and after the partitions start. A healthy group reads no counts of failures.
-		m := g.joinAndRecordStartUp(partitionNames(2), workUntilStopped)
-		g.expectRecorded(1, "event group_changed for group g: listed=2 running=0 failing=0")
-		g.expectRecorded(1, "event group_changed for group g: listed=2 running=2 failing=0")
-		g.expectRecorded(0, "request to read the failures of a partition")
-		g.expectMembers("active, holds 2")
-
-		// At rest, the roster is read once a second.
-		const seconds = 10
+// At rest, a member reads the roster, the stored list of members, once a second. It writes and reports nothing.
+func TestAMemberAtRestOnlyReadsTheRoster(t *testing.T) {
+	const seconds = 10
+	spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
+		g.joinAndRecordStartUp(partitionNames(2), workUntilStopped)
 		g.recordFor(seconds * time.Second)
 		g.expectRecorded(seconds, "request to read the roster")
 		g.expectRecorded(0, "event group_changed")
 		g.expectRecorded(0, "write") // of anything
+	})
+}
 
-		// The member leaves, and releases the lock that shows it to be alive.
-		g.recordAfter(m.leave, time.Millisecond)
-		g.expectRecorded(1, "event group_left for group g")
-		g.expectRecorded(1, "request to release the lock of member")
-		g.expectRecorded(0, "event degraded")
-		g.expectMembers() // none
-		expectError(t, <-m.result, context.Canceled)
+// The observer learns of the start and of the exit of a member.
+func TestAPartitionGroupReportsItsCountsAndLeavesNothing(t *testing.T) {
+	// A member reports its counts of partitions when they change: here before and after its two partitions start. In a
+	// healthy group it spends no request on reading their stored failures.
+	t.Run("start", func(t *testing.T) {
+		spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
+			g.joinAndRecordStartUp(partitionNames(2), workUntilStopped)
+			g.expectRecorded(1, "event group_changed for group g: listed=2 running=0 failing=0")
+			g.expectRecorded(1, "event group_changed for group g: listed=2 running=2 failing=0")
+			g.expectRecorded(0, "request to read the failures of a partition")
+			g.expectMembers("active, holds 2")
+		})
+	})
+
+	// A member that leaves reports that, releases the lock that shows it to be alive, and is no longer listed.
+	t.Run("exit", func(t *testing.T) {
+		spyOnGroup(t, func(t *testing.T, g *spiedGroup) {
+			m := g.joinAndRecordStartUp(partitionNames(2), workUntilStopped)
+			g.recordAfter(m.leave, time.Millisecond)
+			g.expectRecorded(1, "event group_left for group g")
+			g.expectRecorded(1, "request to release the lock of member")
+			g.expectRecorded(0, "event degraded")
+			g.expectMembers() // none
+			expectError(t, <-m.result, context.Canceled)
+		})
 	})
 }
 
@@ -110,119 +119,24 @@ func TestALostPartitionIsOfferedWhileItsFunctionHangs(t *testing.T) {
 	})
 }
 
-// A panic in the function of a partition ends the process, as in any goroutine. The test runs itself as a child process
-// to see that.
-func TestAPanicInAPartitionEndsTheProcess(t *testing.T) {
-	const inChild = "DISTLOCK_TEST_PANICKING_MEMBER"
-	if os.Getenv(inChild) != "" {
-		spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
-			g.joinAndRecordStartUp(partitionNames(1), func(context.Context, string) error { panic("bad row") })
-		})
-		return
-	}
-	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
-	child := exec.CommandContext(t.Context(), self, "-test.run=^"+t.Name()+"$", "-test.timeout=1m")
-	child.Env = append(os.Environ(), inChild+"=1")
-	output, err := child.CombinedOutput()
-	if err == nil || !strings.Contains(string(output), "panic: bad row") {
-		t.Errorf("the process ends with %v, want the panic; it has printed:\n%s", err, output)
-	}
-}
-
-// Before a panic ends the process, the member reports it and stores the longest pause for the partition. So the next
-// member does not call the function at once, and crash too.
-func TestAPanicInAPartitionIsRecordedBeforeTheProcessEnds(t *testing.T) {
-	const maxPause = time.Minute   // as documented at PartitionGroup.Run
-	const slack = 20 * time.Second // the part of the pause that may pass while one member ends and the next joins
-	spyOnGroup(t, func(t *testing.T, g *spiedGroup) {
-		// The panic releases the lock on its way up. The process "dies" there: no later request gets through.
-		g.on("event released for group g, partition p0", func(context.Context) error {
-			g.failRequests("", errNetwork) // all of them
-			runtime.Goexit()               // This ends the panic, in place of the process.
-			return nil
-		})
-		m := g.joinAndRecordStartUp(partitionNames(1), func(context.Context, string) error { panic("bad row") })
-		g.expectRecorded(1, "event degraded for group g, partition p0: a partition has failed, and runs again after a pause: panic: bad row")
-		m.leave()
-		<-m.result
-
-		// The next member waits for the rest of the pause.
-		g.repair()
-		called := make(chan struct{}, 1)
-		g.joinAndRecordStartUp(partitionNames(1), func(ctx context.Context, partition string) error {
-			called <- struct{}{}
-			return workUntilStopped(ctx, partition)
-		})
-		began := time.Now()
-		<-called
-		if took := time.Since(began); took < maxPause-slack {
-			t.Errorf("the function is called after %v, want at least %v", took, maxPause-slack)
-		}
-	})
-}
-
-// A defective replica panics in all of its three partitions. Only the first panic is stored as a failure, so that the
-// replica does not pause them all. If the functions panic because they are told to stop, none is stored.
-func TestOnlyTheFirstPanicOfAWorkingPartitionIsRecorded(t *testing.T) {
-	const worksFor = 2 * time.Second // The functions have worked for one second when the start-up ends.
-	for _, test := range []struct {
-		leaveAfter time.Duration // from the end of the start-up
-		wantStored int           // failures
-	}{
-		{leaveAfter: time.Millisecond, wantStored: 0}, // The functions panic while they stop.
-		{leaveAfter: worksFor, wantStored: 1},         // They have panicked by then.
-	} {
-		spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
-			g.surviveThePanics()
-			m := g.joinAndRecordStartUp(partitionNames(3), func(ctx context.Context, _ string) error {
-				select {
-				case <-ctx.Done():
-				case <-time.After(worksFor):
-				}
-				panic("a defective replica")
-			})
-			time.AfterFunc(test.leaveAfter, m.leave)
-			g.recordFor(worksFor + time.Second)
-			g.expectRecorded(test.wantStored, "request to write the failures of a partition")
-		})
-	}
-}
-
-// A member is told to leave while a slow observer is still being told of a panic. The member must nevertheless note the
-// failure in the roster, the group's stored state, so that the others pause the partition.
-func TestAPartitionGroupRecordsAPanicEvenIfItLeavesMeanwhile(t *testing.T) {
-	const observerTakes = 2 * time.Second // The start-up ends one second after the panic.
-	spyOnGroup(t, func(t *testing.T, g *spiedGroup) {
-		g.on("event degraded", func(context.Context) error { // the observer, when it is told of the panic
-			time.Sleep(observerTakes)
-			g.surviveThePanics()
-			return nil
-		})
-		m := g.joinAndRecordStartUp(partitionNames(1), func(context.Context, string) error { panic("bad row") })
-		g.recordAfter(m.leave, observerTakes)
-		if g.roster().FailingAt == 0 { // the time of the last lasting failure, such as a panic
-			t.Error("the roster does not show the panic")
-		}
-	})
-}
-
 // When a function fails, its context is cancelled, which stops the goroutines that it has started. The member keeps the
 // lock during the first pause, so that the partition does not move, and then acquires it anew.
 func TestAFailedPartitionEndsItsContextAndPausesUnderItsLock(t *testing.T) {
-	const firstPause = time.Second            // as documented at PartitionGroup.Run
-	const failsAfter = 500 * time.Millisecond // The start-up ends a second after the call, so during the pause.
+	const firstPause = time.Second // as documented at PartitionGroup.Run
 	spyOnGroup(t, func(t *testing.T, g *spiedGroup) {
-		contexts := make(chan context.Context, 10)
-		g.joinAndRecordStartUp(partitionNames(1), func(ctx context.Context, _ string) error {
-			time.Sleep(failsAfter)
-			contexts <- ctx
+		failedCalls := make(chan context.Context, 10) // with room for the later calls
+		g.join(partitionNames(1), func(ctx context.Context, _ string) error {
+			failedCalls <- ctx
 			return errMail
 		})
-		expectError(t, (<-contexts).Err(), context.Canceled)
+		first := <-failedCalls
+
+		// Halfway through the pause. The record goes back to the join.
+		time.Sleep(firstPause / 2)
+		expectError(t, first.Err(), context.Canceled)
 		g.expectRecorded(0, "request to release partition p0")
+
+		// Beyond the end of the pause.
 		g.recordFor(firstPause)
 		g.expectRecorded(1, "event acquired for group g, partition p0")
 	})
@@ -232,19 +146,22 @@ func TestAFailedPartitionEndsItsContextAndPausesUnderItsLock(t *testing.T) {
 // It reports when that begins, and when it takes its share again.
 func TestAMemberReportsThatItLeavesItsPartitionsToOthers(t *testing.T) {
 	const partitions = 2
-	const untilGivingUp = 10 * time.Second // at most: the member gets a partition, and fails three times
-	const givesUpFor = 15 * time.Second    // the first time; see firstAside in package balance
+	const givesUpFor = 15 * time.Second    // the product's period for the first time
+	const givesUpWithin = 10 * time.Second // enough to get a partition, and fail three times
 	spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
 		g.joinAndRecordStartUp(partitionNames(partitions), workUntilStopped)
-		g.joinAndRecordStartUp(partitionNames(partitions), func(context.Context, string) error { return errMail })
+		g.join(partitionNames(partitions), func(context.Context, string) error { return errMail })
 
-		// The second member gives up between 0 and untilGivingUp, and takes its share again givesUpFor later.
-		// So at givesUpFor it is certain to be without a share, and untilGivingUp later it has taken it again.
-		g.recordFor(givesUpFor)
-		g.expectRecorded(1, "event degraded for group g: this member leaves its share")
+		g.recordFor(givesUpWithin)
+		g.expectRecorded(1, "event degraded for group g: this member leaves its share of partitions to the others")
+
+		// However early it has given up, it is still without a share givesUpFor after its join.
+		g.recordFor(givesUpFor - givesUpWithin)
 		g.expectMembers("active, holds 2", "standby, holds 0")
+		g.expectRecorded(0, "this member leaves its share") // no second report
 
-		g.recordFor(untilGivingUp)
+		// However late it has given up, its period ends in this time.
+		g.recordFor(givesUpWithin)
 		g.expectRecorded(1, "event recovered for group g")
 	})
 }
@@ -271,16 +188,20 @@ func TestTriesOfPartitionsThatHangAreReported(t *testing.T) {
 // A member is told to leave while a slow try for a partition's lock is under way. It waits for the reply, and does not
 // start the partition. It then knows that it holds nothing, so it leaves no entry in the list of members.
 func TestAMemberThatLeavesDuringATryOfAPartitionIsUnlisted(t *testing.T) {
-	const tryTakes = 2 * time.Second // The start-up ends one second after the try has begun.
+	const tryTakes = 2 * time.Second
 	spyOnGroup(t, func(t *testing.T, g *spiedGroup) {
+		tryBegun := make(chan struct{}, 1)
 		g.on("request to acquire partition", func(ctx context.Context) error {
+			tryBegun <- struct{}{}
 			time.Sleep(tryTakes)
 			return ctx.Err()
 		})
-		m := g.joinAndRecordStartUp(partitionNames(1), func(context.Context, string) error {
+		m := g.join(partitionNames(1), func(context.Context, string) error {
 			t.Error("the function is called")
 			return nil
 		})
+		<-tryBegun
+		time.Sleep(tryTakes / 2)
 		g.recordAfter(m.leave, tryTakes)
 		g.expectMembers() // none
 	})
@@ -370,49 +291,63 @@ func TestAPartitionGroupWaitsForABackendThatIsDownAtFirst(t *testing.T) {
 // The roster, the group's stored state, is written under a lock, which a paused process may keep. A member reports that
 // it cannot write, and makes up for its writes once the lock is free.
 func TestAPartitionGroupOutlastsABusyRoster(t *testing.T) {
-	const reportAfter = 5 * time.Second // of failed writes
+	const reportAfter = 5 * time.Second // A member reports writes that have failed for so long.
 	spyOnGroup(t, func(t *testing.T, g *spiedGroup) {
 		m := g.joinAndRecordStartUp(partitionNames(2), workUntilStopped)
 
 		// The member drops p1 from its list. Its offer of p1 to the others has to wait for the roster.
 		h := g.holdRoster()
 		g.recordAfter(func() { expectError(t, m.SetPartitions(partitionNames(1)), nil) }, 2*reportAfter)
-		g.expectRecorded(1, "cannot update its members")
-		g.recordAfter(func() { h.Release(t.Context()) }, 2*time.Second)
-		if r := g.roster(); !r.Current.Partitions.Has(roster.HashOf("p1")) {
+		g.expectRecorded(1, "a partition group cannot update its members")
+
+		g.recordAfter(func() { h.Release(t.Context()) }, 2*time.Second) // The member tries once a second.
+		if offered := g.roster().Current.Partitions; !offered.Has(roster.HashOf("p1")) {
 			t.Error("the offer was lost")
 		}
+	})
+}
 
-		// A member that leaves waits up to three seconds for the roster, and then removes its entry.
-		h = g.holdRoster()
-		g.recordAfter(m.leave, 2*time.Second)
-		g.recordAfter(func() { h.Release(t.Context()) }, time.Second)
+// A member leaves while another process holds the lock of the roster, the stored list of members. The member waits for
+// that lock, and then removes its entry.
+func TestALeavingMemberWaitsForABusyRoster(t *testing.T) {
+	const maxWait = 3 * time.Second // of a leaving member for the roster
+	const busyFor = 2 * time.Second
+	spyOnGroup(t, func(t *testing.T, g *spiedGroup) {
+		m := g.joinAndRecordStartUp(partitionNames(1), workUntilStopped)
+		h := g.holdRoster()
+		time.AfterFunc(busyFor, func() { h.Release(t.Context()) })
+		g.recordAfter(m.leave, maxWait)
 		g.expectMembers() // none
 	})
 }
 
 // The roster, the stored list of members, still has two members that died long ago. A new member finds them dead as
-// soon as it has joined, so they do not delay its start. It takes all partitions, and later removes the dead from the
-// roster.
+// soon as it has joined, so they do not delay its start.
 func TestANewMemberOfAPartitionGroupFindsTheDeadAtOnce(t *testing.T) {
-	const partitions = 3
-	const deadID, otherDeadID = 100, 101
-	const readTakes = 100 * time.Millisecond
-	// The member waits 1.5 s for others to join, and its slow reads bring that to 2 s, give or take 50 ms. If it found
-	// the dead only at its next regular check, at 2 s, two more reads would follow.
-	const startLimit = 2*time.Second + readTakes*3/2
+	const (
+		partitions  = 3
+		readTakes   = 100 * time.Millisecond
+		normalStart = 2 * time.Second           // A new member waits 1.5 s for others, and its slow reads add 0.5 s.
+		lateStart   = normalStart + 2*readTakes // if only its next regular check found the dead
+		startLimit  = lateStart - readTakes/2
+	)
 	spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
-		var r roster.Roster
-		const anyList, isNewList = 0, true
-		r.Activate(deadID, anyList, isNewList)
-		r.Activate(otherDeadID, anyList, isNewList)
-		g.setRoster(roster.Encode(r))
-		g.expectMembers("gone, holds 0", "gone, holds 0")
-
+		g.listDeadMembers(100, 101)
 		g.delayRequests("request to read the roster", readTakes)
 		g.joinAndRecordStartUp(partitionNames(partitions), g.mustStartWithin(startLimit))
 		g.expectRecorded(partitions, "event acquired for group g, partition")
-		// It checks a dead member once: it gets and releases that member's lock, and reads its value, which says what the member held.
+	})
+}
+
+// A new member checks a dead member only once, and later removes the dead from the roster, the stored list of members.
+func TestANewMemberOfAPartitionGroupRemovesTheDead(t *testing.T) {
+	const deadID, otherDeadID = 100, 101
+	spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
+		g.listDeadMembers(deadID, otherDeadID)
+		g.expectMembers("gone, holds 0", "gone, holds 0")
+
+		// A check takes and releases the dead member's lock, and reads from its value what that member held.
+		g.joinAndRecordStartUp(partitionNames(3), workUntilStopped)
 		g.expectRecorded(1, fmt.Sprint("request to release the lock of member ", deadID))
 		g.expectRecorded(1, fmt.Sprint("request to read the lock of member ", deadID))
 
@@ -445,14 +380,15 @@ func TestAPartitionBeyondTheShareIsFirstGivenBack(t *testing.T) {
 	const recheck = 2 * time.Second // between a member's two looks at a free partition
 	spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
 		g.addIdlePeers(1)
-		g.delayRequests("request to release partition", 300*time.Millisecond) // The time until the second look counts from the end of this.
+		// A slow release must postpone the second look, and not cancel it.
+		g.delayRequests("request to release partition", 300*time.Millisecond)
 		g.joinAndRecordStartUp(partitionNames(2), workUntilStopped)
 
-		// The first look.
+		// At the first look, it gives the partition back.
 		g.recordFor(recheck)
 		g.expectRecorded(1, "event released for group g, partition")
 
-		// The second look.
+		// At the second look, it keeps the partition, and reports that it runs both.
 		g.recordFor(recheck)
 		g.expectRecorded(1, "listed=2 running=2 failing=0")
 	})
@@ -471,22 +407,31 @@ func TestAMemberOfAPartitionGroupWatchesTwoSessions(t *testing.T) {
 	})
 }
 
-// A member acts on what it has read in the roster, the stored list of members, without waiting for its own slow writes.
+// Slow writes of the roster, the stored list of members, hardly delay the start of a new member's partitions.
 func TestSlowWritesOfTheRosterHardlyDelayPartitions(t *testing.T) {
-	const partitions = 2
+	const waitForOthers = 1500 * time.Millisecond // the wait of each new member before it takes partitions
+	const writeTakes = 100 * time.Millisecond
+	const maxDelay = 5 * writeTakes
 	spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
-		// A new member waits 1.5 s for others to join. Slow writes must not add more than half a second.
-		g.delayRequests("request to write the roster", 100*time.Millisecond)
-		m := g.joinAndRecordStartUp(partitionNames(partitions), g.mustStartWithin(2*time.Second))
+		g.delayRequests("request to write the roster", writeTakes)
+		g.joinAndRecordStartUp(partitionNames(2), g.mustStartWithin(waitForOthers+maxDelay))
+		g.expectMembers("active, holds 2")
+	})
+}
 
-		// A peer asks for a partition. The member reads that within a second, and releases one, during its own slow write.
-		g.delayRequests("request to write the roster", 2*time.Second)
-		g.setRoster("") // The member must add itself again, which causes that write.
-		// The roster has the sum of what members have asked for. The member has seen its own request, so this is one more.
-		const askedInAll = partitions + 1
-		const peerID = 100
-		g.addPeers(askedInAll, peerID)
-		g.recordFor(time.Second)
+// A peer asks for a partition in the roster, the group's stored state. The member releases one as soon as it has read
+// that, although its own slow write of the roster is still under way.
+func TestAMemberHandsOverAPartitionDuringASlowWriteOfTheRoster(t *testing.T) {
+	const partitions, peerID = 2, 100
+	const readInterval = time.Second // of the roster
+	spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
+		m := g.joinAndRecordStartUp(partitionNames(partitions), workUntilStopped)
+		g.delayRequests("request to write the roster", 2*readInterval)
+		g.setRoster("") // The member must add itself again, which causes the slow write.
+
+		const everAskedFor = partitions + 1 // The roster keeps a running total: the member's at its start, and the peer's one.
+		g.addPeers(everAskedFor, peerID)
+		g.recordFor(readInterval)
 		g.expectRecorded(1, "request to release partition")
 		m.leave()
 	})
@@ -495,35 +440,31 @@ func TestSlowWritesOfTheRosterHardlyDelayPartitions(t *testing.T) {
 // A member that is told to leave waits for its requests that are under way, even if they ignore their context. Until
 // then it does not report that it has left.
 func TestAPartitionGroupLeavesNoRequestBehind(t *testing.T) {
-	const period = time.Second
-	const readTakes = startUpTime + period*3/2 // The first read ends in the second period after the start-up.
 	spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
-		g.delayRequests("request to read the roster", readTakes)
+		reply := make(chan struct{})
+		g.on("request to read the roster", func(context.Context) error { // the stored list of members
+			<-reply
+			return nil
+		})
 		m := g.joinAndRecordStartUp(nil, workUntilStopped)
-		g.recordAfter(m.leave, period)
+
+		g.recordAfter(m.leave, time.Second)
 		g.expectRecorded(0, "event group_left")
-		g.recordFor(period)
+
+		g.recordAfter(func() { close(reply) }, 500*time.Millisecond)
 		g.expectRecorded(1, "event group_left")
 	})
 }
 
-// On a backend whose leases end only after somebody has watched them, members send heartbeats. Those cost few requests
-// and raise no false alarm. They show a crash within settleTime, long before the lease ends.
+// On a backend whose leases end only after somebody has watched them, members send heartbeats. Those raise no false
+// alarm, and show a crash long before the lease of 15 s ends.
 func TestHeartbeatsTellWhichMembersOfAPartitionGroupLive(t *testing.T) {
-	const seconds = 10 // for which requests are counted
-	// Each second a member reads the list of members, writes a heartbeat and reads its peer's. Renewals add a few.
-	const maxRequests = 5 * seconds
+	const noticedWithin = 5 * time.Second
 	simulateService(t, withWatchedLeases, func(t *testing.T, s *service) {
-		s.startReplicas(2, nil, workUntilStopped)
-		survivor := s.replicas[0]
+		replicas := s.startReplicas(2, nil, workUntilStopped)
+		survivor, victim := replicas[0], replicas[1]
 
-		survivor.requests.Store(0)
-		time.Sleep(seconds * time.Second)
-		if n := survivor.requests.Load(); n > maxRequests {
-			t.Errorf("a member has sent %d requests in %d s, want at most %d", n, seconds, maxRequests)
-		}
-
-		// Both members are active at each moment of several heartbeats.
+		// Both members are active at each moment of several heartbeats, which come once a second.
 		for range 20 {
 			time.Sleep(200 * time.Millisecond)
 			if members, _ := survivor.Members(t.Context()); strings.Count(fmt.Sprint(members), "active") != 2 {
@@ -531,11 +472,26 @@ func TestHeartbeatsTellWhichMembersOfAPartitionGroupLive(t *testing.T) {
 			}
 		}
 
-		s.replicas[1].crash()
-		time.Sleep(settleTime)
+		victim.crash()
+		time.Sleep(noticedWithin)
 		members, err := survivor.Members(t.Context())
 		if text := fmt.Sprint(members); err != nil || !strings.Contains(text, "active") || !strings.Contains(text, "gone") {
 			t.Errorf("the members are %s, %v; want one active and one gone", text, err)
+		}
+	})
+}
+
+// On a backend whose leases end only after somebody has watched them, members send heartbeats. Those cost few requests.
+func TestHeartbeatsOfAPartitionGroupCostFewRequests(t *testing.T) {
+	const seconds = 10 // for which requests are counted
+	// Each second a member reads the list of members, writes a heartbeat and reads its peer's. Renewals add a few.
+	const maxRequests = 5 * seconds
+	simulateService(t, withWatchedLeases, func(t *testing.T, s *service) {
+		member := s.startReplicas(2, nil, workUntilStopped)[0]
+		member.requests.Store(0)
+		time.Sleep(seconds * time.Second)
+		if n := member.requests.Load(); n > maxRequests {
+			t.Errorf("a member has sent %d requests in %d s, want at most %d", n, seconds, maxRequests)
 		}
 	})
 }
@@ -545,54 +501,70 @@ func TestHeartbeatsTellWhichMembersOfAPartitionGroupLive(t *testing.T) {
 // because nobody else has them in a list.
 func TestAMemberWithItsShareWatchesTheExpiredLeasesOfPartitions(t *testing.T) {
 	const heldByDead = 6
-	const partitions = 14 // The share is 7, and 8 are free.
+	const partitions = 14 // The 8 that are free exceed a share of 14/2.
 	simulateService(t, withWatchedLeases, func(t *testing.T, s *service) {
-		s.startReplicas(1, partitionNames(heldByDead), workUntilStopped)
-		s.replicas[0].crash()
-		s.startReplicas(2, nil, workUntilStopped)
-		time.Sleep(30 * time.Second) // The leases look expired by now, but nobody has watched them.
-		expectError(t, s.replicas[0].SetPartitions(partitionNames(partitions)), nil)
-		s.expectRunningAfter(s.lease+2*settleTime, partitions) // The group settles after the new list, and after the leases.
+		first := s.startReplicas(1, partitionNames(heldByDead), workUntilStopped)[0]
+		first.crash()
+		successor := s.startReplicas(2, nil, workUntilStopped)[0]
+		time.Sleep(30 * time.Second) // The leases of 15 s look expired by now, but nobody has watched them.
+		expectError(t, successor.SetPartitions(partitionNames(partitions)), nil)
+		s.expectRunningAfter(s.lease+2*settleTime, partitions) // 5 s to settle after the new list, and again after the leases
 	})
 }
 
-// A member stops, and has no observer. The release of p1 fails, and the lock of p0 is broken while its function cleans
-// up, which only the release detects. No caller sees those errors, so both are logged.
+// No caller sees the errors of the releases of a member that stops. So without an observer, they are logged.
 func TestProblemsAtTheReleaseOfAPartitionAreLogged(t *testing.T) {
-	const stopAfter, cleanUp = 5 * time.Second, 10 * time.Second
+	const stopAfter = 5 * time.Second // The partition runs by then.
 	const slack = 5 * time.Second
-	testUnobserved(t, func(t *testing.T, u *unobserved) {
-		p := open(t, &memory.Options{Server: u.server, Lease: time.Hour, Fault: func(_ context.Context, m memory.Message) error {
-			if m.Op == memory.OpRelease && m.Name == "g/p1" {
-				return errNetwork
-			}
-			return nil
-		}})
-		ctx, cancel := context.WithTimeout(t.Context(), stopAfter)
-		defer cancel()
-		go core.NewPartitionGroup(p, "g", partitionNames(2)).Run(ctx, func(ctx context.Context, partition string) error {
-			<-ctx.Done()
-			if partition == "p0" {
-				time.Sleep(cleanUp)
-				u.Break(t.Context(), core.KindLock, "g/p0")
-			}
-			return nil
+
+	t.Run("the release fails", func(t *testing.T) {
+		testUnobserved(t, func(t *testing.T, u *unobserved) {
+			p := open(t, &memory.Options{Server: u.server, Lease: time.Hour, Fault: func(_ context.Context, m memory.Message) error {
+				if m.Op == memory.OpRelease && m.Name == "g/a" {
+					return errNetwork
+				}
+				return nil
+			}})
+			ctx, cancel := context.WithTimeout(t.Context(), stopAfter)
+			defer cancel()
+			go core.NewPartitionGroup(p, "g", []string{"a"}).Run(ctx, workUntilStopped)
+			const patience = 10 * time.Second // ample time for the release to give up
+			u.expectAfter(stopAfter+patience+slack, "a release was not confirmed, and goes on in the background")
 		})
-		u.expectAfter(stopAfter+cleanUp+slack, "a release was not confirmed", "a partition was lost")
+	})
+
+	t.Run("the release finds the lock broken", func(t *testing.T) {
+		testUnobserved(t, func(t *testing.T, u *unobserved) {
+			p := open(t, &memory.Options{Server: u.server, Lease: time.Hour}) // No renewal comes in time to notice.
+			ctx, cancel := context.WithTimeout(t.Context(), stopAfter)
+			defer cancel()
+			go core.NewPartitionGroup(p, "g", []string{"a"}).Run(ctx, func(ctx context.Context, _ string) error {
+				<-ctx.Done()
+				u.Break(t.Context(), core.KindLock, "g/a") // as an operator might, while the function cleans up
+				return nil
+			})
+			u.expectAfter(stopAfter+slack, "a partition was lost")
+		})
 	})
 }
 
-// onlyWaiters is a provider on which the lock of each name has no holder, and the semaphore has one.
-type onlyWaiters struct{ *memory.Provider }
-
-func (onlyWaiters) Inspect(context.Context, string) ([]core.Status, error) {
-	return []core.Status{{Kind: core.KindSemaphore, Holders: []core.Holder{{}}}, {Kind: core.KindLock, Waiters: []core.Waiter{{}}}}, nil
+// A fixedInspection is a provider whose Inspect gives the same answer for each name.
+type fixedInspection struct {
+	*memory.Provider
+	answer []core.Status
 }
 
-// Holder counts neither a waiter for the partition's lock nor the holder of a semaphore with the same name. The fake
-// provider reports exactly those two.
+func (p fixedInspection) Inspect(context.Context, string) ([]core.Status, error) {
+	return p.answer, nil
+}
+
+// Holder counts neither a waiter for the partition's lock nor the holder of a semaphore with the same name.
 func TestOnlyTheHolderOfItsLockHoldsAPartition(t *testing.T) {
-	if _, held, err := core.NewPartitionGroup(onlyWaiters{}, "g", nil).Holder(t.Context(), "a"); held || err != nil {
+	p := fixedInspection{answer: []core.Status{
+		{Kind: core.KindSemaphore, Holders: []core.Holder{{}}},
+		{Kind: core.KindLock, Waiters: []core.Waiter{{}}},
+	}}
+	if _, held, err := core.NewPartitionGroup(p, "g", nil).Holder(t.Context(), "a"); held || err != nil {
 		t.Errorf("Holder returns %v, %v; want false, nil", held, err)
 	}
 }

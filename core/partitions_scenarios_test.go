@@ -17,32 +17,91 @@ import (
 func TestSimulatedWorkDoneWhilePartitionsFail(t *testing.T) {
 	const s = time.Second
 	const all = scenarioMembers
-	// A phase lasts for length, by default 15 minutes. broken is the number of members whose calls fail, after hang.
-	// Every second such call of a partition fails after otherHang instead, if that is set.
-	// The partitions in bad fail on every member. With worksFor, healthy calls fail too, after that time.
-	outage := phase{length: 5 * time.Minute, broken: all}
-	slowOutage := phase{length: 5 * time.Minute, broken: all, hang: 60 * s}
+	// A phase without a length lasts for 15 minutes. Each call on a broken member fails, after it has hung for hang.
+	healthy := phase{length: 150 * s}
+	outage := phase{length: 5 * time.Minute, brokenMembers: all}
+	slowOutage := phase{length: 5 * time.Minute, brokenMembers: all, hang: 60 * s}
 	for _, c := range []struct {
 		name     string
 		minWork  float64       // the least percentage of the time in which the partitions work, apart from bad ones
 		maxStall time.Duration // the longest time for which one of them may do no work
 		phases   []phase       // the last is measured
 	}{
-		{name: "one member fails at once", minWork: 99, maxStall: 20 * s, phases: []phase{{broken: 1}}},
-		{name: "one member hangs for 30 s", minWork: 91, maxStall: 110 * s, phases: []phase{{broken: 1, hang: 30 * s}}},
-		{name: "one member hangs for 60 s", minWork: 85, maxStall: 200 * s, phases: []phase{{broken: 1, hang: 60 * s}}},
-		{name: "one member hangs for 127 s", minWork: 77, maxStall: 410 * s, phases: []phase{{broken: 1, hang: 127 * s}}},
-		{name: "one member hangs in every other call", minWork: 80, maxStall: 260 * s, phases: []phase{{broken: 1, hang: 60 * s, otherHang: time.Millisecond}}},
-		{name: "one member hangs for 60 and 10 s in turn", minWork: 79, maxStall: 260 * s, phases: []phase{{broken: 1, hang: 60 * s, otherHang: 10 * s}}},
-		{name: "two members fail at once", minWork: 97, maxStall: 45 * s, phases: []phase{{broken: 2}}},
-		{name: "two members hang for 60 s", minWork: 65, maxStall: 550 * s, phases: []phase{{broken: 2, hang: 60 * s}}},
-		{name: "one still fails after an outage", minWork: 88, maxStall: 200 * s, phases: []phase{{length: 150 * s}, outage, {broken: 1}}},
-		{name: "two still hang after an outage", minWork: 70, maxStall: 900 * s, phases: []phase{slowOutage, {length: 1800 * s, broken: 2, hang: 60 * s}}},
-		{name: "all recover from a slow outage", minWork: 90, maxStall: 70 * s, phases: []phase{slowOutage, {length: 300 * s}}},
-		{name: "a blip soon after an outage", minWork: 99, maxStall: 5 * s, phases: []phase{outage, {length: 150 * s}, {length: 2 * s, broken: all}, {length: 180 * s}}},
-		{name: "four partitions fail everywhere", minWork: 99.9, maxStall: 5 * s, phases: []phase{{bad: partitionNames(4)}}},
-		{name: "each call works for a minute", minWork: 95, maxStall: 20 * s, phases: []phase{{worksFor: aboutAMinute}}},
-		{name: "random errors, one a minute", minWork: 80, maxStall: 75 * s, phases: []phase{{worksFor: aMinuteOnAverage}}},
+		{
+			name:    "one member fails at once",
+			phases:  []phase{{brokenMembers: 1}},
+			minWork: 99, maxStall: 20 * s,
+		},
+		{
+			name:    "one member hangs for 30 s",
+			phases:  []phase{{brokenMembers: 1, hang: 30 * s}},
+			minWork: 91, maxStall: 110 * s,
+		},
+		{
+			name:    "one member hangs for 60 s",
+			phases:  []phase{{brokenMembers: 1, hang: 60 * s}},
+			minWork: 85, maxStall: 200 * s,
+		},
+		{
+			name:    "one member hangs for 127 s",
+			phases:  []phase{{brokenMembers: 1, hang: 127 * s}},
+			minWork: 77, maxStall: 410 * s,
+		},
+		{
+			name:    "one member hangs in every other call", // otherHang replaces hang in every second call.
+			phases:  []phase{{brokenMembers: 1, hang: 60 * s, otherHang: time.Millisecond}},
+			minWork: 80, maxStall: 260 * s,
+		},
+		{
+			name:    "one member hangs for 60 and 10 s in turn",
+			phases:  []phase{{brokenMembers: 1, hang: 60 * s, otherHang: 10 * s}},
+			minWork: 79, maxStall: 260 * s,
+		},
+		{
+			name:    "two members fail at once",
+			phases:  []phase{{brokenMembers: 2}},
+			minWork: 97, maxStall: 45 * s,
+		},
+		{
+			name:    "two members hang for 60 s",
+			phases:  []phase{{brokenMembers: 2, hang: 60 * s}},
+			minWork: 65, maxStall: 550 * s,
+		},
+		{
+			name:    "one still fails after an outage",
+			phases:  []phase{healthy, outage, {brokenMembers: 1}},
+			minWork: 88, maxStall: 200 * s,
+		},
+		{
+			name:    "two still hang after an outage",
+			phases:  []phase{slowOutage, {length: 1800 * s, brokenMembers: 2, hang: 60 * s}},
+			minWork: 70, maxStall: 900 * s,
+		},
+		{
+			name:    "all recover from a slow outage",
+			phases:  []phase{slowOutage, {length: 300 * s}},
+			minWork: 90, maxStall: 70 * s,
+		},
+		{
+			name:    "a blip soon after an outage",
+			phases:  []phase{outage, healthy, {length: 2 * s, brokenMembers: all}, {length: 180 * s}},
+			minWork: 99, maxStall: 5 * s,
+		},
+		{
+			name:    "four partitions fail everywhere",
+			phases:  []phase{{badPartitions: partitionNames(4)}},
+			minWork: 99.9, maxStall: 5 * s,
+		},
+		{
+			name:    "each call works for a minute, and then fails",
+			phases:  []phase{{worksFor: aboutAMinute}},
+			minWork: 95, maxStall: 20 * s,
+		},
+		{
+			name:    "random errors, one a minute",
+			phases:  []phase{{worksFor: aMinuteOnAverage}},
+			minWork: 80, maxStall: 75 * s,
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			simulateService(t, withLeases, func(t *testing.T, s *service) {
@@ -63,12 +122,12 @@ const (
 
 // A phase says which calls fail during a part of a scenario.
 type phase struct {
-	length    time.Duration        // 0 is a quarter of an hour
-	broken    int                  // so many members cannot work
-	bad       []string             // the partitions that work on no member; the others are sound
-	hang      time.Duration        // after which a call that cannot work fails
-	otherHang time.Duration        // if not 0, it replaces hang in every other such call of a partition
-	worksFor  func() time.Duration // after which any other call fails; nil for never
+	length        time.Duration        // 0 is a quarter of an hour
+	brokenMembers int                  // so many members cannot work
+	badPartitions []string             // the partitions that work on no member; the others are sound
+	hang          time.Duration        // after which a call that cannot work fails
+	otherHang     time.Duration        // if not 0, it replaces hang in every other such call of a partition
+	worksFor      func() time.Duration // after which any other call fails; nil for never
 }
 
 func aboutAMinute() time.Duration { return time.Minute + rand.N(time.Second) }
@@ -107,7 +166,7 @@ func playScenario(s *service, phases []phase) (work float64, stall time.Duration
 	}
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
-	possible := time.Since(sc.began) * time.Duration(len(names)-len(sc.phase.bad))
+	possible := time.Since(sc.began) * time.Duration(len(names)-len(sc.phase.badPartitions))
 	return 100 - 100*sc.total.Seconds()/possible.Seconds(), sc.longest
 }
 
@@ -129,7 +188,7 @@ func (sc *scenario) call(ctx context.Context, member int, partition string) (err
 		p := sc.phase
 		ended := sc.ended
 		sc.mu.Unlock()
-		if member < p.broken || slices.Contains(p.bad, partition) {
+		if member < p.brokenMembers || slices.Contains(p.badPartitions, partition) {
 			hang := sc.nextHang(p, partition)
 			return failOrGoOn(ctx, time.After(hang+1+rand.N(20*time.Millisecond+hang/60)), nil)
 		}
@@ -177,7 +236,7 @@ func (sc *scenario) beginStall(partition string) {
 func (sc *scenario) endStall(partition string) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
-	if since, idle := sc.idleSince[partition]; idle && !slices.Contains(sc.phase.bad, partition) {
+	if since, idle := sc.idleSince[partition]; idle && !slices.Contains(sc.phase.badPartitions, partition) {
 		stall := min(time.Since(since), time.Since(sc.began))
 		sc.total += stall
 		sc.longest = max(sc.longest, stall)

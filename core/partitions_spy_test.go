@@ -156,12 +156,19 @@ type spiedMember struct {
 	result chan error
 }
 
-// startUpTime is for how long joinAndRecordStartUp waits.
-const startUpTime = 2500 * time.Millisecond
-
-// joinAndRecordStartUp starts a member with that list, and records for startUpTime. A member that is alone calls its
+// joinAndRecordStartUp starts a member with that list, and records for 2.5 s. A member that is alone calls its
 // functions after 1.5 s, in which it waits for others that start with it.
 func (g *spiedGroup) joinAndRecordStartUp(partitions []string, work partitionWork) spiedMember {
+	return g.joinAndRecordFor(2500*time.Millisecond, partitions, work)
+}
+
+// join starts a member with that list, and lets no time pass.
+func (g *spiedGroup) join(partitions []string, work partitionWork) spiedMember {
+	return g.joinAndRecordFor(0, partitions, work)
+}
+
+// joinAndRecordFor starts a member with that list, and records for d.
+func (g *spiedGroup) joinAndRecordFor(d time.Duration, partitions []string, work partitionWork) spiedMember {
 	ctx, leave := context.WithCancel(g.t.Context())
 	m := spiedMember{core.NewPartitionGroup(g.provider, "g", partitions), leave, make(chan error, 1)}
 	g.t.Cleanup(func() { <-m.result })
@@ -170,7 +177,7 @@ func (g *spiedGroup) joinAndRecordStartUp(partitions []string, work partitionWor
 			defer close(m.result)
 			m.result <- m.Run(ctx, work)
 		}()
-	}, startUpTime)
+	}, d)
 	return m
 }
 
@@ -248,4 +255,14 @@ func (g *spiedGroup) addIdlePeers(n int) {
 		ids = append(ids, firstID+i)
 	}
 	g.addPeers(0, ids...)
+}
+
+// listDeadMembers stores a roster of active members whose locks nobody holds.
+func (g *spiedGroup) listDeadMembers(ids ...int) {
+	const anyList, isNewList = 0, true
+	var r roster.Roster
+	for _, id := range ids {
+		r.Activate(id, anyList, isNewList)
+	}
+	g.setRoster(roster.Encode(r))
 }

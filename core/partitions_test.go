@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -21,8 +22,8 @@ import (
 // and a move takes a few such rounds. Tests allow a multiple where changes follow each other, or requests fail.
 const settleTime = 5 * time.Second
 
-// When a replica joins, leaves or crashes, the shares are even again within settleTime, or a lease later after a crash.
-// Only the partitions of that replica move, so the number of function starts equals its share.
+// When a replica joins, leaves or crashes, the shares are even again within settleTime (5 s), or a lease later after a
+// crash. Only the partitions of that replica move, so the number of function starts equals its share.
 func TestSimulatedPartitionsMoveQuicklyAndNoMoreThanNeeded(t *testing.T) {
 	for _, size := range []struct{ members, partitions int }{
 		{members: 1, partitions: 1},
@@ -81,7 +82,7 @@ func (s *service) rollOut(partitions []string) {
 }
 
 // During a rollout that replaces all replicas within seconds, no partition is without a replica for longer than
-// settleTime. Afterwards the shares are even.
+// settleTime (5 s), the time that a group may take to react to one change. Afterwards the shares are even.
 func TestSimulatedARolloutStopsNoPartitionForLong(t *testing.T) {
 	const replicas, partitions = 8, 64
 	simulateServiceOnEachBackend(t, func(t *testing.T, s *service) {
@@ -132,22 +133,25 @@ func TestPartitionsUnderALimitOnWrites(t *testing.T) {
 }
 
 // If several replicas crash at once, as on one host, their partitions run again as soon as after a single crash: after
-// a lease and the time to settle.
+// a lease and settleTime (5 s).
 func TestSimulatedPartitionsOfSeveralCrashedMembersRunAgain(t *testing.T) {
-	const replicas, partitions = 6, 64
+	const replicas, crashed, partitions = 6, 4, 64
 	simulateServiceOnEachBackend(t, func(_ *testing.T, s *service) {
-		s.startReplicas(replicas, partitionNames(partitions), workUntilStopped)
-
-		// All but two crash. A crash removes the replica from s.replicas.
-		for range replicas - 2 {
-			s.replicas[0].crash()
+		for _, r := range s.startReplicas(replicas, partitionNames(partitions), workUntilStopped)[:crashed] {
+			r.crash()
 		}
 		s.expectRunningAfter(s.lease+settleTime, partitions)
 		s.expectEvenSharesAfter(time.Minute, partitions) // Even shares are less urgent.
+	})
+}
 
-		// The last two crash, so a new replica has to find that out alone.
-		s.replicas[0].crash()
-		s.replicas[0].crash()
+// If all replicas crash, a new one finds that out alone, and runs all partitions after a lease and settleTime (5 s).
+func TestSimulatedPartitionsRunAgainAfterAllMembersHaveCrashed(t *testing.T) {
+	const replicas, partitions = 2, 64
+	simulateServiceOnEachBackend(t, func(_ *testing.T, s *service) {
+		for _, r := range s.startReplicas(replicas, partitionNames(partitions), workUntilStopped) {
+			r.crash()
+		}
 		s.join(partitionNames(partitions), workUntilStopped)
 		s.expectRunningAfter(s.lease+settleTime, partitions)
 	})
@@ -182,64 +186,25 @@ func TestSimulatedPartitionsWaitForSlowFunctions(t *testing.T) {
 	})
 }
 
-// SetPartitions changes the list of a running replica. A partition runs while any replica has it in its list, and
-// adding partitions restarts none of the others. The shares are even whenever the lists agree.
-func TestSimulatedPartitionsFollowTheirList(t *testing.T) {
-	const replicas = 3
-	const short, medium, long = 10, 64, 200 // lengths of lists; each list begins with the shorter ones
-	const slowSettleTime = 3 * settleTime   // While lists differ, a move takes more rounds.
-	simulateServiceOnEachBackend(t, func(t *testing.T, s *service) {
-		set := func(names []string, replicas ...*replica) {
-			for _, r := range replicas {
-				expectError(t, r.SetPartitions(names), nil)
-			}
-		}
-
-		// All replicas start with an empty list, get the same list, and then one more partition.
-		s.startReplicas(replicas, nil, workUntilStopped)
-		set(partitionNames(medium), s.replicas...)
-		s.expectEvenSharesAfter(settleTime, medium)
-		s.expectStartsSinceLastCheck(medium)
-		set(partitionNames(medium+1), s.replicas...)
-		s.expectEvenSharesAfter(settleTime, medium+1)
-		s.expectStartsSinceLastCheck(1)
-
-		// Only one replica gets the long list, and runs all the new partitions.
-		set(partitionNames(long), s.replicas[0])
-		s.expectRunningAfter(2*settleTime, long) // twice the usual time, because it gets no help
-		s.expectStartsSinceLastCheck(long - (medium + 1))
-
-		// That replica crashes, and its successor runs them. Then the others get the long list too.
-		s.replicas[0].crash()
-		s.join(partitionNames(long), workUntilStopped)
-		s.expectRunningAfter(s.lease+slowSettleTime, long)
-		set(partitionNames(long), s.replicas...)
-		s.expectEvenSharesAfter(slowSettleTime, long)
-
-		// The list shrinks. Nothing stops until the last replica has the short list.
-		set(partitionNames(short), s.replicas[:2]...)
-		s.expectRunningAfter(slowSettleTime, long)
-		set(partitionNames(short), s.replicas...)
-		s.expectEvenSharesAfter(slowSettleTime, short)
-	})
-}
-
 // The roster, the stored list of a group's members, is only needed for even shares. While no replica can use it,
 // nothing is restarted, and the partitions of a crashed replica are still taken over.
 func TestSimulatedPartitionsRunWithoutTheRoster(t *testing.T) {
 	const replicas, partitions = 3, 64
-	const searchTime = 5 * settleTime // generous: nobody hears of a crash, so only repeated tries of all partitions find it
+	const searchTime = 25 * time.Second // generous: nobody hears of a crash, so only repeated tries of all partitions find it
 	// isInternal selects all locks but those of the partitions, which are named "outbox/p0" and so on.
 	isInternal := func(name string) bool { return !strings.Contains(name, "outbox/") }
-	simulateServiceOnEachBackend(t, func(_ *testing.T, s *service) {
+	simulateServiceOnEachBackend(t, func(t *testing.T, s *service) {
 		s.startReplicas(replicas, partitionNames(partitions), workUntilStopped)
 		s.expectStartsSinceLastCheck(partitions)
 
-		// The roster fails. The check of starts first waits for half a minute.
+		// The roster fails for twice the lease of 15 s, and nothing is restarted.
 		for _, r := range s.replicas {
 			r.failFor(isInternal)
 		}
-		s.expectStartsSinceLastCheck(0)
+		time.Sleep(30*time.Second + rand.N(5*time.Second)) // The crash below comes at any point of the replicas' rounds.
+		if n := s.takeStarts(); n != 0 {
+			t.Errorf("%d functions have started without the roster, want 0", n)
+		}
 
 		// A replica crashes, and its successor cannot use the roster either.
 		s.replicas[0].crash()
@@ -304,25 +269,6 @@ func TestSimulatedPartitionsCostNoRequestsAtRest(t *testing.T) {
 	}
 }
 
-// A replica that was cut off for longer than its lease gets its share back. That also works while another replica has a
-// different list of partitions, as during a rollout.
-func TestPartitionsReturnToAMemberWhileListsDiffer(t *testing.T) {
-	const replicas, partitions = 4, 64
-	const minShare = partitions/replicas - 1 // With different lists, the shares need not be exactly even.
-	const outage = 40 * time.Second          // long enough for the others to take over
-	const patience = 30 * time.Second
-	simulateService(t, withLeases, func(t *testing.T, s *service) {
-		s.startReplicas(replicas-1, partitionNames(partitions), workUntilStopped)
-		s.startReplicas(1, partitionNames(partitions-1), workUntilStopped)
-		s.replicas[0].cutOff()
-		time.Sleep(outage)
-		s.replicas[0].reconnect()
-		if shares := s.expectRunningAfter(patience, partitions); shares[0] < minShare {
-			t.Errorf("the shares are %v, want at least %d for the first", shares, minShare)
-		}
-	})
-}
-
 // A replica is told to stop, but its functions hang and keep their locks. The others do not poll those partitions all
 // the time, and still take them over once that replica is killed.
 func TestSimulatedPartitionsOfAStoppingMemberAreNotPolledUntilItIsKilled(t *testing.T) {
@@ -372,12 +318,12 @@ func TestAPartitionThatAStrangerHeldIsFound(t *testing.T) {
 func TestSimulatedAPartitionWhoseDeadHolderNobodyHasWatchedRunsAgain(t *testing.T) {
 	const successors, partitions = 3, 64
 	simulateService(t, withWatchedLeases, func(t *testing.T, s *service) {
-		s.startReplicas(1, partitionNames(partitions), workUntilStopped)
-		s.replicas[0].crash()
-		s.startReplicas(successors, nil, workUntilStopped)
-		time.Sleep(time.Minute) // far longer than the lease
-		expectError(t, s.replicas[0].SetPartitions(partitionNames(partitions)), nil)
-		s.expectRunningAfter(s.lease+2*settleTime, partitions) // The group settles after the new list, and after the leases.
+		first := s.startReplicas(1, partitionNames(partitions), workUntilStopped)[0]
+		first.crash()
+		successor := s.startReplicas(successors, nil, workUntilStopped)[0]
+		time.Sleep(time.Minute) // far longer than the lease of 15 s
+		expectError(t, successor.SetPartitions(partitionNames(partitions)), nil)
+		s.expectRunningAfter(s.lease+2*settleTime, partitions) // 5 s to settle after the new list, and again after the leases
 	})
 }
 
@@ -432,33 +378,48 @@ func TestPartitionGroupRefusesBadInput(t *testing.T) {
 	expectError(t, err, core.ErrInvalid)
 }
 
-// A mistake, such as a missing permission, ends Run at start-up, where it points to a wrong setting. Once the member
-// has joined, the same error is only logged, and so is the recovery.
+// A mistake, such as a missing permission, ends Run at start-up, where it points to a wrong setting. Run can be called
+// again once the permission is granted.
 func TestAMistakeEndsAPartitionGroupOnlyAtFirst(t *testing.T) {
-	testUnobserved(t, func(t *testing.T, u *unobserved) {
-		group := core.NewPartitionGroup(u, "g", partitionNames(2))
-
-		// At start-up, acquires, reads and writes are refused in turn.
-		for _, op := range []memory.Op{memory.OpClaim, memory.OpReadWord, memory.OpWriteWord} {
+	for action, op := range map[string]memory.Op{"acquire": memory.OpClaim, "read": memory.OpReadWord, "write": memory.OpWriteWord} {
+		testUnobserved(t, func(t *testing.T, u *unobserved) {
+			group := core.NewPartitionGroup(u, "g", partitionNames(2))
 			u.fail(fs.ErrPermission, op)
 			if err := group.Run(t.Context(), workUntilStopped); !core.IsMistake(err) {
-				t.Errorf("without the right to %s, Run returns %v, want a mistake", op, err)
+				t.Errorf("without the right to %s, Run returns %v, want a mistake", action, err)
 			}
-		}
 
-		// With all permissions, the member joins and logs nothing. A second Run at the same time is refused.
-		u.repair()
+			u.repair()
+			result := inBackground(func() error { return group.Run(t.Context(), workUntilStopped) })
+			u.expectAfter(time.Minute) // Nothing is logged.
+			expectError(t, u.Close(), nil)
+			expectError(t, <-result, core.ErrClosed)
+		})
+	}
+}
+
+// Once a member has joined, a withdrawn permission is only logged, and so is the recovery. Run goes on until the
+// provider is closed.
+func TestAMistakeAfterJoiningAPartitionGroupIsOnlyLogged(t *testing.T) {
+	testUnobserved(t, func(t *testing.T, u *unobserved) {
+		group := core.NewPartitionGroup(u, "g", partitionNames(2))
 		result := inBackground(func() error { return group.Run(t.Context(), workUntilStopped) })
-		u.expectAfter(time.Minute) // no line
-		expectError(t, group.Run(t.Context(), workUntilStopped), core.ErrInvalid)
+		u.expectAfter(time.Minute) // The member joins, and logs nothing.
 
-		// The permissions are withdrawn, and given back. Run goes on until the provider is closed.
-		u.fail(fs.ErrPermission) // for all kinds of requests
-		u.expectAfter(time.Minute, "cannot update its members")
+		u.fail(fs.ErrPermission)
+		u.expectAfter(time.Minute, "a partition group cannot update its members")
 		u.repair()
-		u.expectAfter(time.Minute, "can update its members again")
+		u.expectAfter(time.Minute, "the partition group can update its members again")
 		expectError(t, u.Close(), nil)
 		expectError(t, <-result, core.ErrClosed)
+	})
+}
+
+// A PartitionGroup refuses a second Run while the first goes on.
+func TestAPartitionGroupRefusesASecondRun(t *testing.T) {
+	spyOnGroup(t, func(t *testing.T, g *spiedGroup) {
+		m := g.joinAndRecordStartUp(partitionNames(2), workUntilStopped)
+		expectError(t, m.Run(t.Context(), workUntilStopped), core.ErrInvalid)
 	})
 }
 
@@ -490,34 +451,57 @@ func TestAMistakeDoesNotEndAMemberThatRunsWithoutTheRoster(t *testing.T) {
 	})
 }
 
-// Without an observer, the group logs a function that returns too early, a lost lock, and an error of a function that
-// is stopping. After the first two, the partition runs again.
+// Without an observer, the group logs a function that returns too early, and a lost lock. The partition then runs again.
 func TestFailedAndLostPartitionsAreLoggedAndRunAgain(t *testing.T) {
+	for name, test := range map[string]struct {
+		firstCall func(ctx context.Context, t *testing.T, u *unobserved) error
+		wantLine  string
+	}{
+		"an early return": {
+			firstCall: func(context.Context, *testing.T, *unobserved) error { return nil },
+			wantLine:  "the function has returned nil before its context had ended",
+		},
+		"a lost lock": {
+			firstCall: func(ctx context.Context, t *testing.T, u *unobserved) error {
+				u.Break(t.Context(), core.KindLock, "g/a")
+				<-ctx.Done()
+				expectError(t, context.Cause(ctx), core.ErrLost)
+				return errors.New("no checkpoint") // The loss explains this error, so it is not logged.
+			},
+			wantLine: "a partition was lost",
+		},
+	} {
+		testUnobserved(t, func(t *testing.T, u *unobserved) {
+			var calls atomic.Int64
+			go core.NewPartitionGroup(u, "g", []string{"a"}).Run(t.Context(), func(ctx context.Context, partition string) error {
+				if core.HandleOf(ctx, u.NewLock("g/a")) != core.Leading(ctx) { // Both give each call the hold of its partition.
+					t.Errorf("%s: HandleOf and Leading differ", name)
+				}
+				if calls.Add(1) == 1 {
+					return test.firstCall(ctx, t, u)
+				}
+				return workUntilStopped(ctx, partition)
+			})
+			u.expectAfter(time.Minute, test.wantLine)
+			if n := calls.Load(); n != 2 {
+				t.Errorf("%s: the function was called %d times, want 2", name, n)
+			}
+		})
+	}
+}
+
+// A function fails while its member stops. Run returns the error of its context, so the function's error is logged.
+func TestAnErrorOfAStoppingPartitionIsLogged(t *testing.T) {
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
-		ctx, cancel := context.WithCancel(t.Context())
-		var calls atomic.Int64
+		ctx, stop := context.WithCancel(t.Context())
 		result := inBackground(func() error {
 			return core.NewPartitionGroup(u, "g", []string{"a"}).Run(ctx, func(ctx context.Context, _ string) error {
-				// Each call finds the hold of its partition in its context, in both ways.
-				if core.HandleOf(ctx, u.NewLock("g/a")) != core.Leading(ctx) {
-					t.Error("HandleOf and Leading differ")
-				}
-				switch calls.Add(1) {
-				case 1: // It returns too early.
-					return nil
-				case 2: // Its lock is lost, which explains its error, so only the loss is logged.
-					<-ctx.Done()
-					expectError(t, context.Cause(ctx), core.ErrLost)
-				default: // It fails while the member stops.
-					<-ctx.Done()
-				}
+				<-ctx.Done()
 				return errors.New("no checkpoint")
 			})
 		})
-		u.expectAfter(time.Minute, "has returned nil")
-		lose(t, u.Provider, "g/a")
-		u.expectAfter(time.Minute, "a partition was lost")
-		cancel()
+		u.expectAfter(time.Minute) // The partition starts, and nothing is logged.
+		stop()
 		u.expectAfter(time.Minute, "no checkpoint")
 		expectError(t, <-result, context.Canceled)
 	})

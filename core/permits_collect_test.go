@@ -50,7 +50,7 @@ func withScriptedSemaphore(t *testing.T, test func(*testing.T, *scriptedSemaphor
 // Permits asks for its permits concurrently, up to a limit. The handle lists them in the order of their tokens, even if
 // the replies arrive in another order.
 func TestPermitsAreAwaitedTogetherAndListedInOrder(t *testing.T) {
-	const maxConcurrent = 32 // as documented at Permits; below semaphoreLimit
+	const maxConcurrent = 32 // as documented at Permits; below semaphoreLimit, which is 40
 	withScriptedSemaphore(t, func(t *testing.T, s *scriptedSemaphore) {
 		s.acquire = func(ctx context.Context, call int64) (core.Handle, error) {
 			// Each reply takes up to a minute, and that of a later request is faster.
@@ -82,12 +82,18 @@ func TestPermitsAreAwaitedTogetherAndListedInOrder(t *testing.T) {
 // the error blames the holder.
 func TestPermitsBlameAHolderOnlyAtTheDeadline(t *testing.T) {
 	const deadline = time.Second
-	const maxConcurrent = 32 // as documented at Permits; no further request begins after a failure
-	for failsAfter, want := range map[time.Duration]error{time.Millisecond: core.ErrUnavailable, deadline: core.ErrNotAcquired} {
+	const maxConcurrent = 32 // Permits begins so many of the 40 requests (semaphoreLimit), and no more after a failure.
+	for name, test := range map[string]struct {
+		failsAfter time.Duration // the first request
+		want       error
+	}{
+		"an outage before the deadline": {failsAfter: time.Millisecond, want: core.ErrUnavailable},
+		"a late reply at the deadline":  {failsAfter: deadline, want: core.ErrNotAcquired},
+	} {
 		withScriptedSemaphore(t, func(t *testing.T, s *scriptedSemaphore) {
 			s.acquire = func(ctx context.Context, call int64) (core.Handle, error) {
 				if call == 1 {
-					time.Sleep(failsAfter)
+					time.Sleep(test.failsAfter)
 					return nil, core.ErrUnavailable
 				}
 				<-ctx.Done()
@@ -99,8 +105,8 @@ func TestPermitsBlameAHolderOnlyAtTheDeadline(t *testing.T) {
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), deadline)
 			defer cancel()
-			if _, err := core.Permits(s, semaphoreLimit).Acquire(ctx); !errors.Is(err, want) || s.calls.Load() != maxConcurrent {
-				t.Errorf("got %v after %d requests, want %v after %d", err, s.calls.Load(), want, maxConcurrent)
+			if _, err := core.Permits(s, semaphoreLimit).Acquire(ctx); !errors.Is(err, test.want) || s.calls.Load() != maxConcurrent {
+				t.Errorf("%s: got %v after %d requests, want %v after %d", name, err, s.calls.Load(), test.want, maxConcurrent)
 			}
 		})
 	}
@@ -137,13 +143,16 @@ func TestPermitsOutlastAMistakeIfAnyRequestHasFoundAHolder(t *testing.T) {
 	const failsAfter = time.Second
 	mistake := errors.Join(core.ErrUnavailable, &core.BackendError{Class: core.Denied})
 	for name, x := range map[string]struct {
-		free    int   // permits; another caller holds the rest for a while
+		free    int   // permits; another caller holds all the others until after the failure
 		failure error // of the first request
 		want    error
 	}{
+		// With one free permit, the second or the third request has to wait.
 		"a request waits for the holder": {free: 1, failure: mistake, want: nil},
-		"no request has to wait":         {free: semaphoreLimit - 1, failure: mistake, want: mistake},
-		"an error that is no mistake":    {free: 1, failure: core.ErrInvalid, want: core.ErrInvalid},
+		// With enough free permits, no request finds a holder.
+		"no request has to wait": {free: semaphoreLimit - 1, failure: mistake, want: mistake},
+		// Any other error ends the wait, even if a request has found a holder.
+		"an error that is no mistake": {free: 1, failure: core.ErrInvalid, want: core.ErrInvalid},
 	} {
 		withScriptedSemaphore(t, func(t *testing.T, s *scriptedSemaphore) {
 			other, err := core.Permits(s.Semaphore, semaphoreLimit-x.free).Acquire(t.Context())

@@ -90,14 +90,14 @@ func TestPermitsBehindAStoppedCollector(t *testing.T) {
 }
 
 // A caller holds an internal lock, the gate, while it waits for several permits. The gate gets the lease that WithTerms
-// gave the semaphore, but not its MaxHold. So a wait succeeds although it lasts longer than MaxHold, and no renewal
-// gets through.
+// gave the semaphore, but not its MaxHold. A long wait without renewals shows both: it would lose a gate that had the
+// provider's lease, or that had MaxHold.
 func TestTermsOfTheGate(t *testing.T) {
 	const (
 		providerLease = time.Second
 		maxHold       = time.Minute
-		wait          = 10 * time.Minute // Either of the above would end the gate during this wait.
-		ownLease      = time.Hour
+		wait          = 10 * time.Minute // longer than both of the above
+		ownLease      = time.Hour        // outlasts the wait
 	)
 	synctest.Test(t, func(t *testing.T) {
 		var renewalsFail atomic.Bool
@@ -108,7 +108,7 @@ func TestTermsOfTheGate(t *testing.T) {
 			return nil
 		}})
 		long := core.WithTerms(core.Permits(p.NewSemaphore("gpu", 2), 2), core.Terms{Lease: ownLease})
-		first, err := long.Acquire(t.Context())
+		first, err := long.Acquire(t.Context()) // An earlier caller has both permits, and makes Do wait.
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -194,19 +194,20 @@ func TestWaitsForSeveralOutlastAnOutage(t *testing.T) {
 		outageEnds    = time.Minute
 		otherReleases = 2 * time.Minute
 	)
-	for name, acquire := range map[string]func(context.Context, core.Provider) (core.Handle, error){
-		"permits": func(ctx context.Context, p core.Provider) (core.Handle, error) {
-			// It gets two permits, and waits for the third.
-			return core.Permits(p.NewSemaphore("gpu", 3), 3).Acquire(ctx)
-		},
-		"locks": func(ctx context.Context, p core.Provider) (core.Handle, error) {
-			// It gets the lock. By its own limit of 1, the one permit that the other process holds fills the semaphore.
-			return core.AcquireAll(ctx, p.NewLock("a"), p.NewSemaphore("gpu", 1))
-		},
+	for name, test := range map[string]struct {
+		limit   int // of the semaphore, of which the other process holds one permit
+		acquire func(context.Context, core.Provider, core.Semaphore) (core.Handle, error)
+	}{
+		"has two permits, waits for the third": {limit: 3, acquire: func(ctx context.Context, _ core.Provider, s core.Semaphore) (core.Handle, error) {
+			return core.Permits(s, 3).Acquire(ctx)
+		}},
+		"has a lock, waits for the only permit": {limit: 1, acquire: func(ctx context.Context, p core.Provider, s core.Semaphore) (core.Handle, error) {
+			return core.AcquireAll(ctx, p.NewLock("a"), s)
+		}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			server := memory.NewServer()
-			held, err := open(t, &memory.Options{Server: server}).NewSemaphore("gpu", 3).Acquire(t.Context())
+			held, err := open(t, &memory.Options{Server: server}).NewSemaphore("gpu", test.limit).Acquire(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -220,7 +221,7 @@ func TestWaitsForSeveralOutlastAnOutage(t *testing.T) {
 			time.AfterFunc(outageBegins, func() { down.Store(true) })
 			time.AfterFunc(outageEnds, func() { down.Store(false) })
 			time.AfterFunc(otherReleases, func() { _ = held.Release(t.Context()) })
-			h, err := acquire(t.Context(), p)
+			h, err := test.acquire(t.Context(), p, p.NewSemaphore("gpu", test.limit))
 			if err != nil || h.Err() != nil || held.Err() == nil {
 				t.Errorf("%s: the wait returned %v, and the earlier holder reports %v; want a live hold after that one's release", name, err, held.Err())
 			}
