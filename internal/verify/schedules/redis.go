@@ -273,7 +273,7 @@ func (n *node) openRedis(f *redisServers) error {
 	}
 	if n.Slow {
 		opts = &redis.Options{Namespace: opts.Namespace, Lease: n.lease(), Owner: opts.Owner, Observer: opts.Observer}
-		if opts.Lease > usualLease { // docs/locks.md asks for this.
+		if opts.Lease > usualLease { // docs/scale.md asks for this.
 			opts.Claim = opts.Lease * 2 / 5
 		}
 	}

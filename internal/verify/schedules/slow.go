@@ -31,7 +31,7 @@ func (s Schedule) slowPlan(usual plan) plan {
 	return plan{nodes: nodes, limit: usual.limit, former: usual.limit, rate: usual.rate, tombstones: usual.tombstones, steadyClock: true, usualClocks: true}
 }
 
-// maxReplyDelay returns the lasting delay that docs/locks.md promises to bear.
+// maxReplyDelay returns the lasting delay that docs/scale.md promises to bear.
 func (sim *simulation) maxReplyDelay() time.Duration {
 	if sim.Backend.usesRecords() {
 		return sim.lease() / 7 / time.Duration(sim.plan.nodes)

@@ -13,7 +13,7 @@ import (
 // slowProcesses compete in a slow run.
 const slowProcesses = 2
 
-// A slowness is the lasting delay of every reply that docs/locks.md promises to bear with the default settings.
+// A slowness is the lasting delay of every reply that docs/scale.md promises to bear with the default settings.
 type slowness struct {
 	described string // the name of the backend in package backends
 	delay     time.Duration

@@ -1,6 +1,6 @@
 //go:build unix
 
-package jobtest
+package redistest
 
 import (
 	"context"
