@@ -36,55 +36,94 @@ type offsetHandle struct{ core.Handle }
 func (h offsetHandle) Token() uint64       { return h.Handle.Token() + 1000 }
 func (h offsetHandle) Unwrap() core.Handle { return h.Handle }
 
-// HandleOf finds the hold of a given lock among all the holds that a context carries. It returns nil unless the hold
-// gives all that the lock asks for.
-func TestHandleOf(t *testing.T) {
-	p := open(t, &memory.Options{Lease: time.Hour})
+// expectHandleOf checks that HandleOf returns want for lock in ctx, and nil in a context without holds.
+func expectHandleOf(ctx context.Context, t *testing.T, lock core.Lock, want core.Handle) {
+	t.Helper()
+	if got := core.HandleOf(ctx, lock); got != want {
+		t.Errorf("HandleOf returned %v, want %v", got, want)
+	}
+	if got := core.HandleOf(t.Context(), lock); got != nil {
+		t.Errorf("HandleOf returned %v for a context without holds, want nil", got)
+	}
+}
 
-	// Each step acquires a lock and adds its hold to ctx, as nested calls of Do would. An offsetHandle is a user's wrapper.
-	ctx, outer := under(t.Context(), t, p.NewLock("a"))
-	ctx, read := under(ctx, t, core.Reader(p.NewRWLock("a")))
-	ctx, write := under(ctx, t, core.Writer(p.NewRWLock("b")))
-	semaphore := p.NewSemaphore("a", 5)
-	ctx, permits := under(ctx, t, core.Permits(semaphore, 2))
-	_, inner := under(ctx, t, p.NewLock("wrapped"))
-	ctx, cancel := core.WithHandle(ctx, offsetHandle{inner})
+// A context carries several holds, as in nested calls of Do. HandleOf finds the hold that has the lock's provider,
+// kind and name, even if that hold is the outermost and has ended.
+func TestHandleOfMatchesProviderKindAndName(t *testing.T) {
+	p := open(t, &memory.Options{Lease: time.Hour})
+	ctx, lockA := under(t.Context(), t, p.NewLock("a"))
+	ctx, readerA := under(ctx, t, core.Reader(p.NewRWLock("a")))
+	ctx, permitA := under(ctx, t, p.NewSemaphore("a", 5))
+	ctx, _ = under(ctx, t, core.Writer(p.NewRWLock("b")))
+	lose(t, p, "a") // This ends lockA.
+
+	expectHandleOf(ctx, t, p.NewLock("a"), lockA)
+	expectHandleOf(ctx, t, core.Reader(p.NewRWLock("a")), readerA)
+	expectHandleOf(ctx, t, p.NewSemaphore("a", 5), permitA)
+	expectHandleOf(ctx, t, p.NewLock("b"), nil)            // Only another kind of lock is held under that name.
+	expectHandleOf(ctx, t, open(t, nil).NewLock("a"), nil) // another provider
+	expectHandleOf(ctx, t, nil, nil)                       // no lock at all
+}
+
+// HandleOf looks through the wrappers that Within and WithTerms put around a lock. It cannot identify a lock inside
+// a user's wrapper that has no method Unwrap.
+func TestHandleOfAWrappedLock(t *testing.T) {
+	p := open(t, &memory.Options{Lease: time.Hour})
+	lock := p.NewLock("a")
+	reader := core.Reader(p.NewRWLock("a"))
+	ctx, lockHold := under(t.Context(), t, lock)
+	ctx, readHold := under(ctx, t, reader)
+
+	const noWait = 0
+	withTerms := core.WithTerms(lock, core.Terms{MaxHold: time.Hour})
+	expectHandleOf(ctx, t, core.Within(withTerms, noWait), lockHold)
+	expectHandleOf(ctx, t, core.Within(reader, noWait), readHold)
+
+	withoutUnwrap := struct{ core.Lock }{lock}
+	expectHandleOf(ctx, t, withoutUnwrap, nil)
+}
+
+// A write hold also serves a caller that asks for a read hold, but a read hold does not serve a writer.
+func TestHandleOfReadersAndWriters(t *testing.T) {
+	p := open(t, nil)
+	beingRead := p.NewRWLock("a")
+	beingWritten := p.NewRWLock("b")
+	ctx, _ := under(t.Context(), t, core.Reader(beingRead))
+	ctx, writeHold := under(ctx, t, core.Writer(beingWritten))
+
+	expectHandleOf(ctx, t, core.Writer(beingWritten), writeHold)
+	expectHandleOf(ctx, t, core.Reader(beingWritten), writeHold)
+	expectHandleOf(ctx, t, core.Writer(beingRead), nil)
+}
+
+// A hold of two permits serves a caller that asks for one permit or for both, but not for three.
+func TestHandleOfPermits(t *testing.T) {
+	semaphore := open(t, nil).NewSemaphore("a", 5)
+	ctx, twoPermits := under(t.Context(), t, core.Permits(semaphore, 2))
+	firstPermit := twoPermits.(core.Composite).Handles()[0]
+
+	expectHandleOf(ctx, t, semaphore, firstPermit) // A semaphore by itself asks for one permit.
+	expectHandleOf(ctx, t, core.Permits(semaphore, 2), twoPermits)
+	expectHandleOf(ctx, t, core.Permits(semaphore, 3), nil)
+}
+
+// A user has wrapped the handles that a context carries. For a single lock HandleOf returns the user's wrapper.
+// For one of the locks of AcquireAll it returns that lock's own handle.
+func TestHandleOfAWrappedHandle(t *testing.T) {
+	p := open(t, nil)
+	_, single := under(t.Context(), t, p.NewLock("single"))
+	ctx, cancel := core.WithHandle(t.Context(), offsetHandle{single})
 	defer cancel()
-	all, err := core.AcquireAll(ctx, p.NewLock("x"), p.NewLock("y"))
+	xAndY, err := core.AcquireAll(ctx, p.NewLock("x"), p.NewLock("y"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel = core.WithHandle(ctx, offsetHandle{all})
+	ctx, cancel = core.WithHandle(ctx, offsetHandle{xAndY})
 	defer cancel()
-	lose(t, p, "a") // A hold that has ended is still found.
 
-	for name, c := range map[string]struct {
-		lock core.Lock
-		want core.Handle
-	}{
-		"the outermost lock":       {lock: p.NewLock("a"), want: outer},
-		"with a limit and terms":   {lock: core.Within(core.WithTerms(p.NewLock("a"), core.Terms{MaxHold: time.Hour}), 0), want: outer},
-		"a wrapped handle":         {lock: p.NewLock("wrapped"), want: offsetHandle{inner}},
-		"a member":                 {lock: p.NewLock("y"), want: all.(core.Composite).Handles()[1]},
-		"a reader":                 {lock: core.Within(core.Reader(p.NewRWLock("a")), 0), want: read},
-		"a writer":                 {lock: core.Writer(p.NewRWLock("b")), want: write},
-		"a reader under a writer":  {lock: core.Reader(p.NewRWLock("b")), want: write},
-		"a writer under a reader":  {lock: core.Writer(p.NewRWLock("a")), want: nil},
-		"one permit":               {lock: semaphore, want: permits.(core.Composite).Handles()[0]},
-		"all permits":              {lock: core.Permits(semaphore, 2), want: permits},
-		"more permits":             {lock: core.Permits(semaphore, 3), want: nil},
-		"another kind":             {lock: p.NewLock("b"), want: nil},
-		"another provider":         {lock: open(t, nil).NewLock("a"), want: nil},
-		"a wrapper without Unwrap": {lock: struct{ core.Lock }{p.NewLock("a")}, want: nil},
-		"no lock":                  {lock: nil, want: nil},
-	} {
-		if got := core.HandleOf(ctx, c.lock); got != c.want {
-			t.Errorf("%s: got %v, want %v", name, got, c.want)
-		}
-		if got := core.HandleOf(t.Context(), c.lock); got != nil {
-			t.Errorf("%s: got %v from a context without holds, want nil", name, got)
-		}
-	}
+	expectHandleOf(ctx, t, p.NewLock("single"), offsetHandle{single})
+	handleOfY := xAndY.(core.Composite).Handles()[1]
+	expectHandleOf(ctx, t, p.NewLock("y"), handleOfY)
 }
 
 // Inside an election, a job and a further lock, HandleOf still finds the holds of the election and of the job.
@@ -126,7 +165,7 @@ func TestWaitForOneselfSaysSo(t *testing.T) {
 			return core.Writer(p.NewRWLock("a")), core.Reader(p.NewRWLock("a"))
 		},
 		"permits": func(p core.Provider) (_, _ core.Lock) {
-			two := core.Permits(p.NewSemaphore("a", 3), 2)
+			two := core.Permits(p.NewSemaphore("a", 3), 2) // Two of three permits cannot be held twice.
 			return two, two
 		},
 	} {
@@ -137,7 +176,7 @@ func TestWaitForOneselfSaysSo(t *testing.T) {
 				ctx, _ = under(ctx, t, u.NewLock("helper")) // The hold need not be the innermost.
 				result := make(chan error)
 				go func() { result <- core.Do(ctx, core.Within(inner, time.Minute), succeedAtOnce) }()
-				u.expectAfter(reportAfter - time.Millisecond) // no line yet
+				u.expectSilenceFor(reportAfter - time.Millisecond)
 				u.expectAfter(time.Millisecond, selfWaitLine)
 				err := <-result
 				if !errors.Is(err, core.ErrNotAcquired) || !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), selfWaitText) {
@@ -149,7 +188,7 @@ func TestWaitForOneselfSaysSo(t *testing.T) {
 				if err := core.Do(ctx, core.Within(inner, time.Minute), succeedAtOnce); strings.Contains(err.Error(), selfWaitText) {
 					t.Errorf("the timeout of another caller is %v, want no %q", err, selfWaitText)
 				}
-				u.expectAfter(time.Hour) // no further line
+				u.expectSilenceFor(time.Hour)
 			})
 		})
 	}
@@ -169,7 +208,8 @@ func TestCancelledWaitForAWrappedHoldNamesItsCauses(t *testing.T) {
 		if _, err := u.NewLock("a").Acquire(ctx); !strings.HasSuffix(err.Error(), wantSuffix) {
 			t.Errorf("the error is %q, want the suffix %q", err, wantSuffix)
 		}
-		u.expectAfter(0, "locks are not reentrant")
+		const noFurtherWait = 0
+		u.expectAfter(noFurtherWait, "locks are not reentrant")
 	})
 }
 
@@ -182,7 +222,7 @@ func TestOutageIsNoWaitForOneself(t *testing.T) {
 		u.fail(errors.New("connection refused"))
 		_, err := core.Within(semaphore, 5*time.Second).Acquire(ctx) // A wait for oneself is logged after a second.
 		expectError(t, err, core.ErrUnavailable)
-		u.expectAfter(0) // no line
+		u.expectSilenceFor(0) // Nothing has been logged so far.
 	})
 }
 

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,19 +18,20 @@ import (
 )
 
 // At MaxTime the function's context ends and the attempt counts as timed out, whatever the function then returns.
-// A deadline of the caller is an ordinary failure, and a run that ends in time never times out later.
+// Here the function ignores the limit, goes on for an hour, and reports a success.
 func TestJobTimeLimit(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		const limit = time.Hour
 		job := f.dailyJobOn("a", core.JobOptions{MaxTime: limit})
 		start := time.Now()
 
-		// The function ignores the limit, keeps the lock, and reports a success.
 		err := job.Run(t.Context(), func(ctx context.Context) error {
 			time.Sleep(limit - time.Second)
 			expectHealthy(t, job)
 			<-ctx.Done()
 			expectError(t, context.Cause(ctx), core.ErrTimedOut)
+
+			// The event and the status show the timeout although the function has not returned.
 			time.Sleep(time.Hour)
 			e := f.expectNewEvents("started timed_out")[1]
 			if e.Duration != limit || e.Attempt != 1 || e.Name != "report" || !e.Slot.Equal(start) {
@@ -48,172 +48,113 @@ func TestJobTimeLimit(t *testing.T) {
 			t.Errorf("the status is %+v, want failed and nothing done", s)
 		}
 
-		// The caller's own deadline comes before the limit.
+		// The day is not done, so another attempt may run.
+		expectNilError(t, job.Run(t.Context(), succeed))
+		expectHistoryNewestFirst(t, job, "a succeeded", "a timed out")
+	})
+}
+
+// If the caller's own deadline ends a run before MaxTime, the attempt counts as failed, and not as timed out.
+func TestJobDeadlineOfTheCallerIsAnOrdinaryFailure(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		const limit = time.Hour
+		job := f.dailyJobOn("a", core.JobOptions{MaxTime: limit})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		err = job.Run(ctx, func(ctx context.Context) error {
-			<-ctx.Done()
-			return ctx.Err()
-		})
-		expectError(t, err, context.DeadlineExceeded)
+		expectError(t, job.Run(ctx, workTenMinutes), context.DeadlineExceeded)
 
-		// The run ends in time.
+		time.Sleep(2 * limit) // No event timed_out may follow.
+		f.expectNewEvents("started failed")
+		expectHistoryNewestFirst(t, job, "a failed")
+	})
+}
+
+// A run that has ended within MaxTime is not reported as timed out when that time passes.
+func TestJobThatEndsInTimeDoesNotTimeOutLater(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		const limit = time.Hour
+		job := f.dailyJobOn("a", core.JobOptions{MaxTime: limit})
 		expectNilError(t, job.Run(t.Context(), succeed))
+
 		time.Sleep(2 * limit)
-		f.expectNewEvents("started failed started succeeded")
-		expectHistoryNewestFirst(t, job, "a succeeded", "a failed", "a timed out")
+		f.expectNewEvents("started succeeded")
+		expectHistoryNewestFirst(t, job, "a succeeded")
+	})
+}
+
+// A forcedAttempt says what the job's status must be during an attempt, and how the attempt ends.
+type forcedAttempt struct {
+	wantProblem string // a part of the job's problem; "" means that the job is healthy
+	result      error  // what the job's function returns
+}
+
+// forceAttempt makes one attempt by Force, and checks the job's status while the function runs.
+func forceAttempt(t *testing.T, job *core.Job, attempt forcedAttempt) {
+	t.Helper()
+	_ = job.Force(t.Context(), func(context.Context) error {
+		expectProblem(t, job, attempt.wantProblem)
+		return attempt.result
 	})
 }
 
 // A job that keeps failing must not look healthy just because its next attempt is running. Only one
-// repetition on the same day is normal. A success, a stopped run or a reset ends the series of failures.
+// repetition on the same day is normal. A crash counts as a failed attempt.
 func TestJobThatKeepsFailingIsNotHealthyWhileItRuns(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		const healthy = ""
 		job := f.dailyJobOn("a", core.JobOptions{})
-		// attempt forces a run, which checks the job's status while it runs, and then returns result.
-		attempt := func(wantProblem string, result error) {
-			t.Helper()
-			_ = job.Force(t.Context(), func(context.Context) error {
-				expectProblem(t, job, wantProblem)
-				return result
-			})
-		}
-		nextDay := func() { time.Sleep(24 * time.Hour) }
-
-		// A crash and two failures, and then a success.
 		crashDuringRun(t, job)
-		attempt(healthy, errWork)                                      // the one normal repetition
-		attempt("running after 2 attempts without a success", errWork) // the crash and the first failure
-		nextDay()
-		attempt("running after 3 attempts", nil) // This one succeeds.
+		forceAttempt(t, job, forcedAttempt{wantProblem: "", result: errWork}) // the one normal repetition
+		forceAttempt(t, job, forcedAttempt{wantProblem: "running after 2 attempts without a success", result: errWork})
+
+		time.Sleep(24 * time.Hour) // The count goes on in the next day.
+		forceAttempt(t, job, forcedAttempt{wantProblem: "running after 3 attempts", result: nil})
 		expectHealthy(t, job)
-
-		// On the next day even a single failure is a problem. That day's run is stopped, which ends the series.
-		nextDay()
-		attempt(healthy, errWork)
-		nextDay()
-		attempt("running after an attempt without a success", core.ErrStopped)
-		nextDay()
-		attempt(healthy, errWork)
-
-		// The last attempt has failed. A success of Once ends that new series too.
-		expectNilError(t, core.Once(t.Context(), f.host("b").NewLock("report"), time.Now(), succeed))
-		nextDay()
-		attempt(healthy, errWork)
-
-		// So does a reset, both for the same day and for the next.
-		expectNilError(t, job.Reset(t.Context()))
-		attempt(healthy, errWork)
-		expectNilError(t, job.Reset(t.Context()))
-		nextDay()
-		attempt(healthy, nil)
 	})
 }
 
-// RetryDelay counts from the end of a failed attempt, however many hosts start the job. After the last
-// attempt all hosts return a failure at once.
-func TestJobRetryDelay(t *testing.T) {
-	const (
-		runTime = time.Minute
-		delay   = 5 * time.Minute
-	)
-	wantStarts := []time.Duration{0, runTime + delay, 2 * (runTime + delay)}
-	lastEnd := wantStarts[2] + runTime
-	for _, hosts := range []int{1, 3} {
-		inFleet(t, func(t *testing.T, f *fleet) {
-			var starts []time.Duration
-			var all sync.WaitGroup
-			begin := time.Now()
-			for range hosts {
-				job := f.dailyJobOn("a", core.JobOptions{Attempts: len(wantStarts), RetryDelay: delay})
-				all.Go(func() {
-					err := job.Run(t.Context(), func(ctx context.Context) error {
-						starts = append(starts, time.Since(begin))
-						time.Sleep(runTime)
-						return fail(ctx)
-					})
-					if err == nil || errors.Is(err, core.ErrDone) {
-						t.Errorf("Run returned %v, want a failure", err)
-					}
-				})
-			}
-			all.Wait()
-			if took := time.Since(begin); !slices.Equal(starts, wantStarts) || took > lastEnd {
-				t.Errorf("%d hosts start after %v, and return after %v; want %v and %v", hosts, starts, took, wantStarts, lastEnd)
-			}
+// If yesterday's only attempt has failed, the job is not healthy while today's attempt runs.
+func TestJobThatFailedYesterdayIsNotHealthyWhileItRuns(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		job := f.dailyJobOn("a", core.JobOptions{})
+		expectError(t, job.Run(t.Context(), failWithErrWork), errWork)
+		time.Sleep(24 * time.Hour)
+		forceAttempt(t, job, forcedAttempt{wantProblem: "running after an attempt without a success"})
+	})
+}
+
+// After two failures a job is unhealthy even while its next attempt runs. A success, a stopped run or a reset
+// ends that series of failures, so the job is healthy during the attempt that follows.
+func TestJobIsHealthyAfterTheEndOfASeriesOfFailures(t *testing.T) {
+	const day = 24 * time.Hour
+	runToSuccess := func(ctx context.Context, job *core.Job) error { return job.Force(ctx, succeed) }
+	runUntilStopped := func(ctx context.Context, job *core.Job) error {
+		return job.Force(ctx, func(context.Context) error { return core.ErrStopped })
+	}
+	runByOnce := func(ctx context.Context, job *core.Job) error { return core.Once(ctx, job.Lock(), time.Now(), succeed) }
+	reset := func(ctx context.Context, job *core.Job) error { return job.Reset(ctx) }
+
+	for name, test := range map[string]struct {
+		endSeries        func(context.Context, *core.Job) error
+		nextAttemptAfter time.Duration
+	}{
+		"a success":                 {endSeries: runToSuccess, nextAttemptAfter: day},
+		"a stopped run":             {endSeries: runUntilStopped, nextAttemptAfter: day},
+		"a success of Once":         {endSeries: runByOnce, nextAttemptAfter: day},
+		"a reset on the same day":   {endSeries: reset, nextAttemptAfter: 0},
+		"a reset on the day before": {endSeries: reset, nextAttemptAfter: day},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inFleet(t, func(t *testing.T, f *fleet) {
+				job := f.dailyJobOn("a", core.JobOptions{})
+				for range 2 {
+					expectError(t, job.Run(t.Context(), failWithErrWork), errWork)
+				}
+				expectNilError(t, test.endSeries(t.Context(), job))
+				time.Sleep(test.nextAttemptAfter)
+				forceAttempt(t, job, forcedAttempt{wantProblem: ""})
+			})
 		})
 	}
-}
-
-// Without a limit of attempts, a daily job is retried until the next day is due. Virtual time begins at midnight.
-func TestJobRetryDelayEnds(t *testing.T) {
-	inFleet(t, func(t *testing.T, f *fleet) {
-		attempts := 0
-		err := f.dailyJobOn("a", core.JobOptions{RetryDelay: time.Hour}).Run(t.Context(), func(context.Context) error {
-			attempts++
-			return errWork
-		})
-		expectError(t, err, errWork)
-		if attempts != 24 || time.Now().Hour() != 23 {
-			t.Errorf("%d attempts until %v, want one for each hour from 00:00 to 23:00", attempts, time.Now())
-		}
-	})
-}
-
-// A call stops waiting for its retry when its context ends, or when another host has succeeded.
-// The delay binds the other hosts too, unless they force a run.
-func TestJobRetryDelayEndsWithTheContextOrASuccess(t *testing.T) {
-	inFleet(t, func(t *testing.T, f *fleet) {
-		const (
-			delay   = time.Hour
-			timeout = time.Minute
-		)
-		opts := core.JobOptions{RetryDelay: delay}
-		until := time.Now().Add(delay)
-
-		// Host a fails, and its context ends during the delay.
-		ctx, cancel := context.WithTimeout(t.Context(), timeout)
-		defer cancel()
-		expectError(t, f.dailyJobOn("a", opts).Run(ctx, failWithErrWork), errWork)
-
-		// A host that may not wait for the rest of the delay learns when it ends.
-		const restOfDelay = delay - timeout
-		for _, wait := range []time.Duration{tryLockOnce, restOfDelay - time.Minute} {
-			err := f.dailyJobOn("b", core.JobOptions{RetryDelay: delay, Wait: wait}).Run(t.Context(), panicIfCalled)
-			delayed, ok := errors.AsType[*core.RetryDelayError](err)
-			if !ok || !delayed.Until.Equal(until) || !errors.Is(err, core.ErrNotAcquired) {
-				t.Errorf("with Wait %v the error is %v, want a RetryDelayError until %v", wait, err, until)
-			}
-		}
-
-		// Host b waits, and fails too. Halfway through the second delay, host c forces a failure and a success.
-		// So host b finds the day done when it wants to retry.
-		var retrying sync.WaitGroup
-		retrying.Go(func() { expectError(t, f.dailyJobOn("b", opts).Run(t.Context(), failWithErrWork), core.ErrDone) })
-		time.Sleep(delay + delay/2)
-		expectError(t, f.dailyJobOn("c", opts).Force(t.Context(), failWithErrWork), errWork)
-		expectNilError(t, f.dailyJobOn("c", opts).Force(t.Context(), succeed))
-		retrying.Wait()
-		expectHistoryNewestFirst(t, f.dailyJobOn("monitor", opts), "c succeeded", "c failed", "b failed", "a failed")
-	})
-}
-
-// A failure that a host with a fast clock has recorded does not make the retry delay longer.
-func TestJobRetryDelayIgnoresAClockThatIsAhead(t *testing.T) {
-	inFleet(t, func(t *testing.T, f *fleet) {
-		const (
-			delay = time.Hour
-			skew  = 4 * time.Minute // Jobs tolerate five minutes.
-		)
-		ahead := core.JobOptions{Now: func() time.Time { return time.Now().Add(skew) }}
-		_ = f.dailyJobOn("a", ahead).Run(t.Context(), fail)
-		start := time.Now()
-		expectNilError(t, f.dailyJobOn("b", core.JobOptions{RetryDelay: delay}).Run(t.Context(), succeed))
-		if took := time.Since(start); took != delay {
-			t.Errorf("the delay took %v, want %v", took, delay)
-		}
-	})
 }
 
 // A panic reaches the caller, and uses up the day's attempts, so that one defect does not crash every host.
@@ -253,16 +194,22 @@ func TestJobPanicIsNotTakenOver(t *testing.T) {
 // A run that a shutdown has stopped is not repeated, but does not count as a success. The function either
 // returns ErrStopped, or returns nil after its caller has cancelled.
 func TestJobThatWasStoppedIsDoneButNotHealthy(t *testing.T) {
-	for _, result := range []error{nil, fmt.Errorf("%w by SIGTERM", core.ErrStopped)} {
+	for _, test := range []struct {
+		callerCancels bool
+		result        error // of the function
+	}{
+		{callerCancels: true, result: nil},
+		{callerCancels: false, result: fmt.Errorf("%w by SIGTERM", core.ErrStopped)},
+	} {
 		inFleet(t, func(t *testing.T, f *fleet) {
-			job := f.dailyJobOn("a", core.JobOptions{RetryDelay: time.Second})
+			job := f.dailyJobOn("a", core.JobOptions{RetryDelay: time.Second}) // A failed run would be repeated.
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			err := job.Run(ctx, func(context.Context) error {
-				if result == nil {
+				if test.callerCancels {
 					cancel()
 				}
-				return result
+				return test.result
 			})
 			expectNilError(t, err)
 
@@ -281,6 +228,27 @@ type exitError int
 func (e exitError) Error() string { return fmt.Sprint("exit code ", int(e)) }
 func (e exitError) ExitCode() int { return int(e) }
 
+// Host a dies during its run. The history shows that attempt as interrupted, and host b, which takes over, reports it
+// to the observer before its own start.
+func TestJobHistoryShowsACrashAsInterrupted(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		crashDuringRun(t, f.dailyJobOn("a", core.JobOptions{}))
+		f.expectNewEvents("started")
+		job := f.dailyJobOn("b", core.JobOptions{})
+		expectHistoryNewestFirst(t, job, "a interrupted")
+
+		expectNilError(t, job.Run(t.Context(), func(context.Context) error {
+			interrupted := f.expectNewEvents("interrupted started")[0]
+			namesHostA := strings.Contains(interrupted.Err.Error(), "on a,")
+			if interrupted.Attempt != 1 || !namesHostA {
+				t.Errorf("the event is %+v, want attempt 1 on host a", interrupted)
+			}
+			expectHistoryNewestFirst(t, job, "b running", "a interrupted")
+			return nil
+		}))
+	})
+}
+
 // The history says how each attempt has ended: host a dies, host b loses the lock, and the command of host c fails.
 // Host b returns only after host c has finished, and still gets its own entry.
 func TestJobHistoryHasTheCause(t *testing.T) {
@@ -289,27 +257,20 @@ func TestJobHistoryHasTheCause(t *testing.T) {
 			failedCode = 3   // the exit code of the command of host c
 			killedCode = 137 // that of host b, whose command is killed after the loss; the history must not blame it
 		)
-		crashDuringRun(t, f.dailyJobOn("a", core.JobOptions{}))
-		job := f.dailyJobOn("b", core.JobOptions{})
-		expectHistoryNewestFirst(t, job, "a interrupted")
+		onA := f.dailyJobOn("a", core.JobOptions{})
+		onB := f.dailyJobOn("b", core.JobOptions{})
+		onC := f.dailyJobOn("c", core.JobOptions{})
 
-		// Host b reports the interrupted attempt of host a before it starts its own.
-		err := job.Run(t.Context(), func(ctx context.Context) error {
-			interrupted := f.expectNewEvents("started interrupted started")[1]
-			namesHostA := strings.Contains(interrupted.Err.Error(), "on a,")
-			if interrupted.Attempt != 1 || !namesHostA {
-				t.Errorf("the event is %+v, want attempt 1 on host a", interrupted)
-			}
-			expectHistoryNewestFirst(t, job, "b running", "a interrupted")
-
-			lose(t, f.host("operator"), "report")
+		crashDuringRun(t, onA)
+		err := onB.Run(t.Context(), func(ctx context.Context) error {
+			lose(t, f.host("operator"), "report") // the job's lock
 			<-ctx.Done()
-			_ = f.dailyJobOn("c", core.JobOptions{}).Run(t.Context(), func(context.Context) error { return exitError(failedCode) })
+			_ = onC.Run(t.Context(), func(context.Context) error { return exitError(failedCode) })
 			return exitError(killedCode)
 		})
 		expectError(t, err, core.ErrLost)
 
-		runs := expectHistoryNewestFirst(t, job, "c failed", "b lost", "a interrupted")
+		runs := expectHistoryNewestFirst(t, onB, "c failed", "b lost", "a interrupted")
 		if got := runs[0].ExitCode; got != failedCode {
 			t.Errorf("the exit code of host c is %d, want %d", got, failedCode)
 		}
@@ -319,39 +280,65 @@ func TestJobHistoryHasTheCause(t *testing.T) {
 	})
 }
 
-// The history has the newest 20 attempts. Neither a reset, another schedule nor a very long text loses one.
+// expectHistoryKeepsTheNewest20 calls failOnce 45 times, an hour apart. failOnce makes one failed attempt of the job "report",
+// and returns the host name that the history must show for it. After each call the history must have the newest 20 attempts.
+func expectHistoryKeepsTheNewest20(t *testing.T, f *fleet, failOnce func(attempt int) (host string)) {
+	t.Helper()
+	const (
+		kept     = 20         // see Job.History
+		attempts = 2*kept + 5 // The storage is a ring, which wraps twice.
+	)
+	monitor := f.dailyJobOn("monitor", core.JobOptions{})
+	var want []string
+	for attempt := range attempts {
+		want = slices.Insert(want, 0, failOnce(attempt)+" failed")
+		expectHistoryNewestFirst(t, monitor, want[:min(len(want), kept)]...)
+		time.Sleep(time.Hour + time.Nanosecond) // Times with nanoseconds make the longest records.
+	}
+}
+
+// The history has the newest 20 attempts, and a reset loses none of them.
 func TestJobHistoryIsBounded(t *testing.T) {
+	const resetEvery = 7 // attempts; any interval does that leaves some attempts without a reset
 	inFleet(t, func(t *testing.T, f *fleet) {
-		const (
-			kept       = 20         // see Job.History
-			attempts   = 2*kept + 5 // The storage is a ring, which wraps twice.
-			hostLength = 64         // A stored host name is cut to this length.
-
-			// Any intervals do. These differ, so that large records and resets meet different places of the ring.
-			largeEvery = 10
-			resetEvery = 7
-		)
-		// The largest record has texts that are longer than what is stored of them, in characters that JSON escapes.
-		longError := errors.New(strings.Repeat("<", 999))
-		longOwner := core.Owner{Program: strings.Repeat("\u2028", 99), Host: strings.Repeat(`"`, 99), PID: math.MinInt32}
-
-		var want []string
-		for i := range attempts {
-			host := fmt.Sprint(i)
+		expectHistoryKeepsTheNewest20(t, f, func(attempt int) string {
+			host := fmt.Sprint("host-", attempt)
 			job := f.dailyJobOn(host, core.JobOptions{})
-			if i%largeEvery == largeEvery-1 { // This record is as large as possible, and has another schedule.
-				schedule := dueEvery(time.Duration(i+1) * time.Second)
-				job = core.NewJob(f.host(""), "report", schedule, &core.JobOptions{Owner: longOwner, MaxTime: time.Hour})
-				host = strings.Repeat("?", hostLength) // Quotes are stored as question marks.
-			}
-			_ = job.Force(t.Context(), func(context.Context) error { return longError })
-			if i%resetEvery == 0 {
+			_ = job.Force(t.Context(), fail)
+			if attempt%resetEvery == 0 {
 				expectNilError(t, job.Reset(t.Context()))
 			}
-			want = slices.Insert(want, 0, host+" failed")
-			expectHistoryNewestFirst(t, job, want[:min(len(want), kept)]...)
-			time.Sleep(time.Hour + time.Nanosecond) // Times with nanoseconds are the longest.
-		}
+			return host
+		})
+	})
+}
+
+// The history loses no attempt when the job's schedule changes between daily and every ten seconds.
+func TestJobHistoryOutlastsChangesOfTheSchedule(t *testing.T) {
+	schedules := []core.Schedule{core.Daily(time.UTC), dueEvery(10 * time.Second)}
+	inFleet(t, func(t *testing.T, f *fleet) {
+		expectHistoryKeepsTheNewest20(t, f, func(attempt int) string {
+			host := fmt.Sprint("host-", attempt)
+			_ = core.NewJob(f.host(host), "report", schedules[attempt%len(schedules)], nil).Force(t.Context(), fail)
+			return host
+		})
+	})
+}
+
+// A stored value has a limited size. The history loses no attempt even if each record is as large as possible:
+// its texts are longer than what is stored of them, and consist of characters that JSON escapes.
+func TestJobHistoryHoldsTheLargestRecords(t *testing.T) {
+	longError := errors.New(strings.Repeat("<", 999))
+	longOwner := core.Owner{Program: strings.Repeat("\u2028", 99), Host: strings.Repeat(`"`, 99), PID: math.MinInt32}
+	storedHost := strings.Repeat("?", 64) // A host name is cut to 64 bytes, and its quotes are stored as question marks.
+	inFleet(t, func(t *testing.T, f *fleet) {
+		opts := &core.JobOptions{Owner: longOwner, MaxTime: time.Hour} // MaxTime adds a deadline to the record.
+		expectHistoryKeepsTheNewest20(t, f, func(attempt int) string {
+			schedule := dueEvery(time.Duration(attempt+1) * time.Second) // The record also notes a change of the schedule.
+			job := core.NewJob(f.host("a"), "report", schedule, opts)
+			_ = job.Force(t.Context(), func(context.Context) error { return longError })
+			return storedHost
+		})
 	})
 }
 
@@ -375,113 +362,42 @@ func TestJobRunsWithoutItsHistory(t *testing.T) {
 	}
 }
 
-// Standbys limits how many hosts wait, both during another host's run and during the retry delay after it.
-// A further host gets a StandbyError, whose Slot lets it try again later for the same day.
-func TestJobLimitsStandbys(t *testing.T) {
+// shutDownDuringTheRunOfOneOClock runs the loop of an hourly job on host a, and stops it at 01:05, in the middle of a run.
+func shutDownDuringTheRunOfOneOClock(t *testing.T, f *fleet, opts core.JobOptions) {
+	t.Helper()
+	sleepUntil(t, "2000-01-01T00:30:00Z")
+	stop := startLoop(t, f.hourlyJobOn("a", opts), workTenMinutes)
+	sleepUntil(t, "2000-01-01T01:05:00Z")
+	stop()
+	f.expectNewEvents("started failed")
+}
+
+// A shutdown cuts the run of 01:00 short. A loop that begins in the same hour repeats that run, even with catching up turned off.
+func TestRunThatAShutdownEndsIsTakenOverInItsHour(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		const (
-			standbys = 2
-			runTime  = time.Hour
-			delay    = time.Hour
-		)
-		opts := core.JobOptions{Standbys: standbys, RetryDelay: delay}
+		noCatchUp := core.JobOptions{CatchUp: -1}
+		shutDownDuringTheRunOfOneOClock(t, f, noCatchUp)
 
-		// Host a runs until its deadline, and fails. The standbys wait, and one of them will succeed.
-		var all sync.WaitGroup
-		all.Go(func() {
-			ctx, cancel := context.WithTimeout(t.Context(), runTime)
-			defer cancel()
-			_ = f.dailyJobOn("a", opts).Run(ctx, func(ctx context.Context) error {
-				<-ctx.Done()
-				return ctx.Err()
-			})
-		})
-		for range standbys {
-			synctest.Wait()
-			all.Go(func() {
-				if err := f.dailyJobOn("standby", opts).Run(t.Context(), succeed); err != nil {
-					expectError(t, err, core.ErrDone)
-				}
-			})
-		}
-
-		// Host c is one too many during the run.
-		time.Sleep(time.Minute)
-		job := f.dailyJobOn("c", opts)
-		start := time.Now() // A daily job has no fixed due time, so Slot is the time of the refused start.
-		err := job.Run(t.Context(), panicIfCalled)
-		refused, ok := errors.AsType[*core.StandbyError](err)
-		if !ok || !refused.Slot.Equal(start) || !errors.Is(err, core.ErrNotAcquired) {
-			t.Fatalf("during the run the error is %v, want a StandbyError for %v", err, start)
-		}
-
-		// The standbys keep their places during the retry delay.
-		time.Sleep(runTime + delay/2)
-		if err := job.RunSlot(t.Context(), refused.Slot, panicIfCalled); !errors.As(err, &refused) {
-			t.Errorf("during the delay the error is %v, want a StandbyError", err)
-		}
-		f.expectNewEvents("started failed")
-
-		// Host c comes back after the success, and again when the next day is due.
-		all.Wait()
-		expectError(t, job.RunSlot(t.Context(), refused.Slot, panicIfCalled), core.ErrDone)
-		time.Sleep(time.Until(start.Add(24 * time.Hour)))
-		expectError(t, job.RunSlot(t.Context(), refused.Slot, panicIfCalled), core.ErrOvertaken)
-		expectHistoryNewestFirst(t, job, "standby succeeded", "a failed")
+		sleepUntil(t, "2000-01-01T01:06:00Z")
+		stop := startLoop(t, f.hourlyJobOn("b", noCatchUp), succeed)
+		defer stop()
+		f.expectNewEvents("started succeeded") // for 01:00
+		sleepUntil(t, "2000-01-01T02:06:00Z")
+		f.expectNewEvents("started succeeded") // for 02:00
 	})
 }
 
-// A host that has waited for the job's lock frees its place among the Standbys just before it calls the function.
-// If the lock is lost at that moment, the host acquires it again first, and that costs no attempt.
-func TestJobDoesNotStartUnderALostLock(t *testing.T) {
+// A shutdown cuts the run of 01:00 short, and no loop runs until 02:06. With catching up turned off, that loop first runs
+// at 03:00. It then reports the run of 01:00 as given up, and that of 02:00 as missed.
+func TestRunThatAShutdownEndsIsGivenUpAfterItsHour(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		// The lock is busy for a minute, so the job has to wait.
-		operator := f.host("operator")
-		busy, err := operator.NewLock("report").Acquire(t.Context())
-		expectNilError(t, err)
-		time.AfterFunc(time.Minute, func() { expectNilError(t, busy.Release(t.Context())) })
+		noCatchUp := core.JobOptions{CatchUp: -1}
+		shutDownDuringTheRunOfOneOClock(t, f, noCatchUp)
 
-		var broken atomic.Bool
-		f.fault = func(_ context.Context, m memory.Message) error {
-			freesPlace := m.Op == memory.OpRelease && strings.Contains(m.Name, "seat:") // A place is an internal lock with such a name.
-			if freesPlace && !broken.Swap(true) {
-				lose(t, operator, "report")
-				time.Sleep(time.Second) // The host notices the loss.
-			}
-			return nil
-		}
-		failIfLost := context.Cause // nil while the lock is held
-		expectNilError(t, f.dailyJobOn("a", core.JobOptions{Standbys: 1, Attempts: 1}).Run(t.Context(), failIfLost))
-		if !broken.Load() {
-			t.Error("the lock was never broken, because the host has freed no place")
-		}
+		sleepUntil(t, "2000-01-01T02:06:00Z")
+		stop := startLoop(t, f.hourlyJobOn("b", noCatchUp), succeed)
+		defer stop()
+		sleepUntil(t, "2000-01-01T03:06:00Z")
+		f.expectNewEvents("given_up missed started succeeded")
 	})
-}
-
-// A shutdown cuts the run of 01:00 short. Even with catching up turned off, a loop that begins in the same hour repeats
-// that run. A loop that begins after 02:00 reports it as given up.
-func TestRunThatAShutdownEndsIsTakenOverOrGivenUp(t *testing.T) {
-	for _, test := range []struct {
-		downtime   time.Duration
-		wantEvents string
-	}{
-		// Host b begins at 01:06, and runs for 01:00 and 02:00.
-		{downtime: time.Minute, wantEvents: "started succeeded started succeeded"},
-		// Host b begins at 02:06. At 03:00 it gives up 01:00, reports 02:00 as missed, and runs.
-		{downtime: time.Hour + time.Minute, wantEvents: "given_up missed started succeeded"},
-	} {
-		inFleet(t, func(t *testing.T, f *fleet) {
-			noCatchUp := core.JobOptions{CatchUp: -1}
-			sleepUntil(t, "2000-01-01T00:30:00Z")
-			stop := startLoop(t, f.hourlyJobOn("a", noCatchUp), workTenMinutes)
-			sleepUntil(t, "2000-01-01T01:05:00Z")
-			stop()
-			f.expectNewEvents("started failed")
-
-			time.Sleep(test.downtime)
-			defer startLoop(t, f.hourlyJobOn("b", noCatchUp), succeed)()
-			time.Sleep(time.Hour)
-			f.expectNewEvents(test.wantEvents)
-		})
-	}
 }

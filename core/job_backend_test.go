@@ -33,6 +33,7 @@ func (b *hookedBackend) NewLock(name string) core.Lock {
 	return hookedLock{lock, b}
 }
 
+// A hookedLock calls the hooks of its backend before acquires and writes.
 type hookedLock struct {
 	core.Lock
 	backend *hookedBackend
@@ -76,6 +77,7 @@ func (l hookedLock) SwapValue(context.Context, string, uint64, string) bool {
 	return false
 }
 
+// A hookedHandle calls the hook beforeWrite before each write of the lock's value.
 type hookedHandle struct {
 	core.Handle
 	backend *hookedBackend
@@ -90,6 +92,7 @@ func (h hookedHandle) WriteWord(ctx context.Context, text string) error {
 	return core.WriteValue(ctx, h.Handle, text)
 }
 
+// A hookedEngine reports a pause after a failover, which lasts as long as the hook awaitPause runs.
 type hookedEngine struct {
 	*driver.Engine
 	backend *hookedBackend
@@ -110,8 +113,9 @@ func refuseThePassword(context.Context) error {
 	return &core.BackendError{Class: core.Denied, Err: errors.New("wrong password")}
 }
 
-// A job first tries to write its run record by compare-and-swap, without the record's lock. If that is not confirmed,
-// it may still arrive late, and only a hold shuts it out. So every further try is a write under the lock.
+// Before a run, a job stores a record of it as the value of an internal lock. The first try is a compare-and-swap, without
+// acquiring that lock. A swap that gets no reply may still reach the server later, and only acquiring the lock makes
+// the server reject it. So every further try must be a write under the lock, and never a second swap.
 func TestJobDoesNotSwapItsRecordAfterAnUnconfirmedWrite(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		var steps []string
@@ -170,15 +174,16 @@ func TestAnOvertakenJobDoesNotWaitForAFailover(t *testing.T) {
 	})
 }
 
-// A refused login ends a new call at once. But a call that has had the lock, and has then waited for
-// the retry delay of another host's failure, knows that its password has worked. It tries again, and runs the job.
+// A refused login normally ends a call at once, as a mistake in the configuration. But host b has already logged in
+// during this call: it got the lock, and released it to wait for the retry delay after the failure of host a.
+// So host b treats the refusal as temporary, tries again, and runs the job.
 func TestJobWaitsOutAMistakeAfterARetryDelay(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		const delay = time.Hour
 		_ = f.dailyJobOn("a", core.JobOptions{}).Run(t.Context(), fail)
 		start := time.Now()
 
-		// Host b gets the lock, and finds that it must wait for the delay. Its second acquire is refused.
+		// The first acquire of host b is allowed. The second, after the delay, is refused. Later ones are allowed again.
 		var refusedAfter time.Duration
 		allow := func(context.Context) error { return nil }
 		refuse := func(ctx context.Context) error {

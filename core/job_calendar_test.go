@@ -79,8 +79,8 @@ func TestJobGrace(t *testing.T) {
 	}
 }
 
-// A change of a job's schedule is reported once, and is healthy. If the former schedule comes back, two are
-// in use, and the job is unhealthy until one of them misses a start. The test begins at midnight.
+// An hourly job has run at midnight, and is then changed to a daily one. Only the first start reports the change,
+// and the job stays healthy.
 func TestJobNoticesAnotherSchedule(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		ctx := t.Context()
@@ -88,46 +88,64 @@ func TestJobNoticesAnotherSchedule(t *testing.T) {
 		hourly := core.NewJob(p, "backup", dueEvery(time.Hour), nil)
 		daily := core.NewJob(p, "backup", dueEvery(24*time.Hour), nil)
 		expectNilError(t, hourly.Run(ctx, succeed))
+		f.expectNewEvents("started succeeded")
 
-		// The schedule is changed to daily. Its first start finds midnight done, and reports the change; its second does not.
+		// Midnight is a due time of both schedules, so the daily starts find it done.
 		err := daily.Run(ctx, panicIfCalled)
 		expectError(t, err, core.ErrDone)
 		expectError(t, err, core.ErrOtherSchedule)
-		differs := f.expectNewEvents("started succeeded schedule_differs skipped")[2]
+		differs := f.expectNewEvents("schedule_differs skipped")[0]
 		expectError(t, differs.Err, core.ErrOtherSchedule)
+
 		expectError(t, daily.Run(ctx, panicIfCalled), core.ErrDone)
 		f.expectNewEvents("skipped")
-		time.Sleep(3 * time.Hour)
-		expectHealthy(t, daily) // The job is no longer due each hour.
 
-		// At 03:00 the hourly schedule comes back. A second attempt by it does not hide the problem.
+		time.Sleep(3 * time.Hour)
+		expectHealthy(t, daily) // The job is no longer due each hour, so it is not overdue.
+	})
+}
+
+// A job's schedule changes from hourly to daily, and back. That suggests hosts that disagree, so the job has the problem
+// "two schedules". The problem lasts until the daily schedule has missed its next start.
+func TestJobHasTwoSchedulesUntilOneMissesAStart(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		ctx := t.Context()
+		p := f.host("a")
+		hourly := core.NewJob(p, "backup", dueEvery(time.Hour), nil)
+		daily := core.NewJob(p, "backup", dueEvery(24*time.Hour), nil)
+		nextMidnight := time.Now().Add(24 * time.Hour)
+		expectNilError(t, hourly.Run(ctx, succeed))
+		expectError(t, daily.Run(ctx, panicIfCalled), core.ErrOtherSchedule)
+		f.expectNewEvents("started succeeded schedule_differs skipped")
+
+		// The hourly schedule comes back. Neither a second attempt nor its later runs may hide the problem.
+		sleepUntil(t, "2000-01-01T03:00:00Z")
 		_ = hourly.Run(ctx, fail)
 		expectNilError(t, hourly.Run(ctx, succeed))
 		f.expectNewEvents("schedule_differs started failed started succeeded")
-
-		// Nor do its runs up to and including the next midnight, when the daily schedule should start again.
-		nextDailyStart := dueEvery(24 * time.Hour).Next(time.Now())
-		for !time.Now().After(nextDailyStart) {
+		for !time.Now().After(nextMidnight) {
 			expectProblem(t, daily, "two schedules")
 			time.Sleep(time.Hour)
 			expectNilError(t, hourly.Run(ctx, succeed))
 		}
-		expectHealthy(t, daily) // It is 01:00, and the daily start has not come.
+
+		expectHealthy(t, daily) // It is 01:00, and the daily start of midnight has not come.
 	})
 }
 
 // The run record has its times in RFC 3339, whose offsets have no seconds. A job in a zone with such an offset
 // still finds its own slot and schedule in the record.
 func TestJobInAZoneWhoseOffsetHasSeconds(t *testing.T) {
-	for _, offset := range []int{3601, -3601, 30} {
+	const hour = 3600 // seconds
+	for _, offsetSeconds := range []int{hour + 1, -hour - 1, 30} {
 		inFleet(t, func(t *testing.T, f *fleet) {
-			schedule := core.Every(time.Hour, time.FixedZone("x", offset))
+			schedule := core.Every(time.Hour, time.FixedZone("x", offsetSeconds))
 			job := core.NewJob(f.host("a"), "report", schedule, nil)
 			time.Sleep(30 * time.Minute) // The starts are far from the ends of their periods.
 			for range 2 {
 				expectNilError(t, job.Run(t.Context(), succeed))
 				expectError(t, job.Run(t.Context(), panicIfCalled), core.ErrDone)
-				f.expectNewEvents("started succeeded skipped")
+				f.expectNewEvents("started succeeded skipped") // and no schedule_differs
 				time.Sleep(time.Hour)
 			}
 		})
@@ -176,6 +194,7 @@ func TestJobForgetsAStrayStart(t *testing.T) {
 		expectError(t, stray.Run(t.Context(), panicIfCalled), core.ErrOtherSchedule)
 		expectError(t, job.Run(t.Context(), panicIfCalled), core.ErrOtherSchedule)
 
+		// The daily schedule has a day and the grace to start again.
 		time.Sleep(day + grace)
 		expectProblem(t, job, "two schedules")
 		time.Sleep(time.Second)
@@ -205,37 +224,47 @@ func TestJobForceEndsTwoSchedules(t *testing.T) {
 	}
 }
 
-// At 15:00 the coming midnight is marked as done already. Force undoes that, so the job runs at midnight.
-// The cause is a wrong clock, or an older version of the library, which took the nearest due time for a start.
-func TestJobForceUndoesTheNearestSlot(t *testing.T) {
+// expectForceFreesTheComingMidnight forces a run of a job that is due at each midnight. It checks that the job is then healthy,
+// expects a run at the coming midnight, and makes that run.
+func expectForceFreesTheComingMidnight(t *testing.T, job *core.Job) {
+	t.Helper()
 	const grace = 5 * time.Minute // the default of JobOptions.Grace
-	for _, cause := range []string{"wrong clock", "older version"} {
-		t.Run(cause, func(t *testing.T) {
-			inFleet(t, func(t *testing.T, f *fleet) {
-				ctx := t.Context()
-				p := f.host("a")
-				due := time.Now().Add(24 * time.Hour) // the coming midnight
-				job := core.NewJob(p, oldJob, dueEvery(24*time.Hour), nil)
-				sleepUntil(t, "2000-01-01T15:00:00Z")
-				if cause == "older version" {
-					storeOldVersionsRun(t, p, oldRun{done: "2000-01-02T00:00:00Z", next: "2000-01-03T00:00:00Z"})
-					expectError(t, job.Run(ctx, panicIfCalled), core.ErrDone)
-				} else {
-					wrong := &core.JobOptions{Now: func() time.Time { return due }}
-					expectNilError(t, core.NewJob(p, oldJob, dueEvery(24*time.Hour), wrong).Run(ctx, succeed))
-					expectProblem(t, job, "blocked")
-					expectError(t, job.Run(ctx, panicIfCalled), core.ErrFutureSlot)
-				}
-
-				expectNilError(t, job.Force(ctx, succeed))
-				if got, want := expectHealthy(t, job).OverdueAt, due.Add(grace); !got.Equal(want) {
-					t.Errorf("the job is overdue at %v, want %v", got, want)
-				}
-				time.Sleep(time.Until(due))
-				expectNilError(t, job.Run(ctx, succeed))
-			})
-		})
+	comingMidnight := dueEvery(24 * time.Hour).Next(time.Now())
+	expectNilError(t, job.Force(t.Context(), succeed))
+	if got, want := expectHealthy(t, job).OverdueAt, comingMidnight.Add(grace); !got.Equal(want) {
+		t.Errorf("the job is overdue at %v, want %v", got, want)
 	}
+	time.Sleep(time.Until(comingMidnight))
+	expectNilError(t, job.Run(t.Context(), succeed))
+}
+
+// At 15:00 a host whose clock is nine hours ahead marks the coming midnight as done, which blocks the job on the other hosts.
+// Force undoes that, so the job runs at midnight.
+func TestJobForceUndoesTheRunOfAWrongClock(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		sleepUntil(t, "2000-01-01T15:00:00Z")
+		ahead := &core.JobOptions{Now: func() time.Time { return time.Now().Add(9 * time.Hour) }}
+		expectNilError(t, core.NewJob(f.host("a"), "report", dueEvery(24*time.Hour), ahead).Run(t.Context(), succeed))
+
+		job := core.NewJob(f.host("b"), "report", dueEvery(24*time.Hour), nil)
+		expectProblem(t, job, "blocked")
+		expectError(t, job.Run(t.Context(), panicIfCalled), core.ErrFutureSlot)
+		expectForceFreesTheComingMidnight(t, job)
+	})
+}
+
+// Older versions of the library assign a start to the nearest due time, so their run at 15:00 marks the coming midnight
+// as done. Force undoes that, so the job runs at midnight.
+func TestJobForceUndoesTheNearestSlot(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		p := f.host("a")
+		sleepUntil(t, "2000-01-01T15:00:00Z")
+		storeOldVersionsRun(t, p, oldRun{done: "2000-01-02T00:00:00Z", next: "2000-01-03T00:00:00Z"})
+
+		job := core.NewJob(p, oldJob, dueEvery(24*time.Hour), nil)
+		expectError(t, job.Run(t.Context(), panicIfCalled), core.ErrDone)
+		expectForceFreesTheComingMidnight(t, job)
+	})
 }
 
 // Hosts in UTC and in Tokyo take turns at a daily job, each at its own midnight. The second start may be
@@ -296,32 +325,41 @@ type offsetTicks struct {
 	interval time.Duration
 }
 
+// HasSlot reports whether a stored run for slot, whose host expects its next tick at next, has the same interval as s.
+// A job asks this instead of comparing the ticks, whose offsets differ.
 func (s offsetTicks) HasSlot(slot, next time.Time) bool {
 	return next.Truncate(s.interval).Sub(slot) == s.interval
 }
 
 // Some schedulers tick at an interval from their own start, so hosts start the run of midnight at different times.
-// Such a start is neither late (ErrNotDue) nor of another schedule, unless its interval differs from that of the run.
+// Host a ticks hourly, and makes that run at 00:10. The later tick of host b does not count as late (ErrNotDue).
+// It counts as another schedule only if its interval differs.
 func TestJobComparesTicksWithAnOffset(t *testing.T) {
-	inFleet(t, func(t *testing.T, f *fleet) {
-		slot := time.Now() // midnight
-		for _, test := range []struct {
-			host             string
-			offset, interval time.Duration // The host ticks at offset after midnight, and then at each interval.
-			wantOther        bool
-		}{
-			{host: "a", offset: 10 * time.Minute, interval: time.Hour}, // makes the run
-			{host: "b", offset: 20 * time.Minute, interval: time.Hour},
-			{host: "c", offset: 30 * time.Minute, interval: 24 * time.Hour, wantOther: true},
-		} {
-			time.Sleep(time.Until(slot.Add(test.offset)))
-			schedule := offsetTicks{twoTicks: twoTicks{present: slot, next: time.Now().Add(test.interval)}, interval: test.interval}
-			err := core.NewJob(f.host(test.host), "report", schedule, nil).RunSlot(t.Context(), slot, succeed)
-			if errors.Is(err, core.ErrNotDue) || errors.Is(err, core.ErrOtherSchedule) != test.wantOther {
-				t.Errorf("at %v the error is %v; want no ErrNotDue, and ErrOtherSchedule: %v", time.Now(), err, test.wantOther)
+	for _, test := range []struct {
+		intervalOfB       time.Duration
+		wantOtherSchedule bool
+	}{
+		{intervalOfB: time.Hour, wantOtherSchedule: false},
+		{intervalOfB: 24 * time.Hour, wantOtherSchedule: true},
+	} {
+		inFleet(t, func(t *testing.T, f *fleet) {
+			slot := time.Now() // midnight
+			// tick starts the run of midnight on a host whose next tick is an interval from now.
+			tick := func(host string, interval time.Duration) error {
+				ticks := twoTicks{present: slot, next: time.Now().Add(interval)}
+				job := core.NewJob(f.host(host), "report", offsetTicks{twoTicks: ticks, interval: interval}, nil)
+				return job.RunSlot(t.Context(), slot, succeed)
 			}
-		}
-	})
+			sleepUntil(t, "2000-01-01T00:10:00Z")
+			expectNilError(t, tick("a", time.Hour))
+
+			sleepUntil(t, "2000-01-01T00:20:00Z")
+			err := tick("b", test.intervalOfB)
+			if errors.Is(err, core.ErrNotDue) || errors.Is(err, core.ErrOtherSchedule) != test.wantOtherSchedule {
+				t.Errorf("every %v: the error is %v; want no ErrNotDue, and ErrOtherSchedule: %v", test.intervalOfB, err, test.wantOtherSchedule)
+			}
+		})
+	}
 }
 
 // storeValue sets the value of the lock with that name, as another program would.
@@ -341,7 +379,8 @@ const (
 // An oldRun has the due time that a run has done, and the one after it, in RFC 3339.
 type oldRun struct{ done, next string }
 
-// storeOldVersionsRun stores a successful run of oldJob on the host "old", in the format of d5e88f1c.
+// storeOldVersionsRun stores a successful run of oldJob on the host "old", as an older version of the library
+// (commit d5e88f1c) writes it: the value of the job's lock, and a run record without a history.
 func storeOldVersionsRun(t *testing.T, p core.Provider, run oldRun) {
 	t.Helper()
 	storeValue(t, p, oldJob, "1 "+run.done)
@@ -452,7 +491,7 @@ func TestJobStatusThatCannotTellIsNotHealthy(t *testing.T) {
 		if list, err := core.ListJobs(ctx, p); len(list) != 1 || !list[0].Healthy() {
 			t.Errorf("the list is %+v, %v; want one healthy job", list, err)
 		}
-		time.Sleep(2*24*time.Hour + time.Hour) // All of the next day passes without a run.
+		sleepUntil(t, "2000-01-03T01:00:00Z") // The run was on 1 January, and all of 2 January passes without one.
 		expectProblem(t, job, "overdue")
 	})
 }
@@ -508,68 +547,4 @@ func TestJobStatusFollowsASkippedStart(t *testing.T) {
 			t.Errorf("the job is overdue at %v, want %v", got, want)
 		}
 	})
-}
-
-// A statedSchedule says itself whether it follows the clock, as a cron expression with a star does.
-type statedSchedule struct {
-	core.Schedule
-	followsClock bool
-}
-
-func (s statedSchedule) FollowsClock() bool { return s.followsClock }
-
-// A job is due every two hours, and the clock jumps from 02:00 to 03:00. InZone asks the schedule's method
-// FollowsClock whether the run of 02:00 is left out, or is made at the moment of the jump.
-func TestInZoneAsksTheSchedule(t *testing.T) {
-	berlin, _ := time.LoadLocation("Europe/Berlin")
-	beforeJump := time.Date(2026, 3, 29, 1, 0, 0, 0, berlin)
-	for _, test := range []struct {
-		followsClock bool
-		wantHour     int
-	}{
-		{followsClock: true, wantHour: 4},
-		{followsClock: false, wantHour: 3},
-	} {
-		schedule := statedSchedule{Schedule: dueEvery(2 * time.Hour), followsClock: test.followsClock}
-		if due := core.InZone(schedule, berlin).Next(beforeJump); due.Hour() != test.wantHour {
-			t.Errorf("with FollowsClock %v the next due time is %v, want %d:00", test.followsClock, due, test.wantHour)
-		}
-	}
-}
-
-// Samoa skipped 30 December 2011. As in cron, a due time within so large a jump is left out.
-func TestInZoneLeavesOutASkippedDay(t *testing.T) {
-	apia, _ := time.LoadLocation("Pacific/Apia")
-	schedule := core.InZone(dailyAt(9*time.Hour), apia)
-	got := schedule.Next(time.Date(2011, 12, 29, 10, 0, 0, 0, apia))
-	if want := time.Date(2011, 12, 31, 9, 0, 0, 0, apia); got.Day() != want.Day() || got.Hour() != want.Hour() {
-		t.Errorf("the next due time is %v, want %v", got, want)
-	}
-}
-
-// A job is due every two hours, and the clock jumps from 02:00 to 03:00. As in cron, the run of 02:00 is left out if
-// the minute or the hour of the expression begins with a star. Otherwise it is made at the moment of the jump.
-func TestCronInZoneReadsTheExpression(t *testing.T) {
-	const (
-		leftOut   = 4 // the hour of the next run
-		atTheJump = 3
-	)
-	berlin, _ := time.LoadLocation("Europe/Berlin")
-	beforeJump := time.Date(2026, 3, 29, 1, 0, 0, 0, berlin)
-	for expression, wantHour := range map[string]int{
-		"0 */2 * * *":                         leftOut, // a star in the hour
-		"* 0-22/2 * * *":                      leftOut, // a star in the minute
-		"CRON_TZ=Europe/Berlin 0 0 */2 * * *": leftOut, // a star in the hour, after a zone and the second
-		"@hourly":                             leftOut, // short for "0 * * * *"
-		"TZ=UTC @hourly":                      leftOut,
-		"0 0-22/2 * * *":                      atTheJump, // the same times as */2, without a star
-		"* 0 0-22/2 * * *":                    atTheJump, // The star is in the seconds.
-		"@daily":                              atTheJump, // short for "0 0 * * *"
-		"":                                    atTheJump, // no expression, so no star
-	} {
-		// The due times come from the schedule. CronInZone only looks for the star in the expression.
-		if due := core.CronInZone(dueEvery(2*time.Hour), expression, berlin).Next(beforeJump); due.Hour() != wantHour {
-			t.Errorf("%q: the next due time is %v, want %d:00", expression, due, wantHour)
-		}
-	}
 }

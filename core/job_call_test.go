@@ -37,7 +37,14 @@ func TestJobRetriesWhateverWaitIs(t *testing.T) {
 // With RetryDelay, a run that has lost its lock is repeated, even if the function then returns nil.
 // Only a function that returns ErrStopped is not repeated.
 func TestJobRetriesAfterALostLock(t *testing.T) {
-	for _, result := range []error{nil, context.Canceled, core.ErrStopped} {
+	for _, test := range []struct {
+		resultAfterLoss error // what the function returns in the first attempt
+		wantHistory     []string
+	}{
+		{resultAfterLoss: nil, wantHistory: []string{"a succeeded", "a lost"}},
+		{resultAfterLoss: context.Canceled, wantHistory: []string{"a succeeded", "a lost"}},
+		{resultAfterLoss: core.ErrStopped, wantHistory: []string{"a lost"}},
+	} {
 		inFleet(t, func(t *testing.T, f *fleet) {
 			job := f.dailyJobOn("a", core.JobOptions{RetryDelay: time.Minute})
 			first := true
@@ -48,13 +55,9 @@ func TestJobRetriesAfterALostLock(t *testing.T) {
 				first = false
 				lose(t, f.host("operator"), "report")
 				<-ctx.Done()
-				return result
+				return test.resultAfterLoss
 			})
-			if errors.Is(result, core.ErrStopped) {
-				expectHistoryNewestFirst(t, job, "a lost")
-			} else {
-				expectHistoryNewestFirst(t, job, "a succeeded", "a lost")
-			}
+			expectHistoryNewestFirst(t, job, test.wantHistory...)
 		})
 	}
 }
@@ -71,34 +74,37 @@ func TestJobLimitsCallsThatRetry(t *testing.T) {
 			standbys = 2
 			// Three groups of calls may be waiting; see JobOptions.Standbys.
 			beforeFirstAttempt = standbys // have not run the function yet
-			beforeRetry        = standbys // have failed, and wait again because another call's attempt has followed
-			inOwnDelay         = 2        // have made the last attempt, and the one before it
+			beforeRetry        = standbys // have failed, and another call has made the attempt that they waited for
+			inOwnDelay         = 2        // the calls of the last two attempts, which wait out their own delay and do not count as standbys
 			maxCalls           = beforeFirstAttempt + beforeRetry + inOwnDelay
 		)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		job := f.dailyJobOn("a", core.JobOptions{Standbys: standbys, RetryDelay: delayMinutes * time.Minute})
 		var all sync.WaitGroup
-		var calls, attempts atomic.Int32
+		var openCalls atomic.Int32 // calls of Run that have not returned
+		var attempts atomic.Int32
 		for range minutes {
 			all.Go(func() {
-				calls.Add(1)
-				defer calls.Add(-1)
+				openCalls.Add(1)
+				defer openCalls.Add(-1)
 				ran := false
 				err := job.Run(ctx, func(context.Context) error {
 					ran = true
 					attempts.Add(1)
 					return errWork
 				})
-				if ran != errors.Is(err, errWork) {
-					t.Errorf("the error is %v; want that of the function: %v", err, ran)
-				}
-				if ran && errors.Is(err, core.ErrNotAcquired) {
+				switch {
+				case !ran && errors.Is(err, errWork):
+					t.Errorf("a call without an attempt returned the function's error: %v", err)
+				case ran && !errors.Is(err, errWork):
+					t.Errorf("the error after an attempt is %v, want that of the function", err)
+				case ran && errors.Is(err, core.ErrNotAcquired):
 					t.Errorf("the error after an attempt is %v, want no ErrNotAcquired", err)
 				}
 			})
 			synctest.Wait()
-			if n := calls.Load(); n > maxCalls {
+			if n := openCalls.Load(); n > maxCalls {
 				t.Errorf("%d calls wait at %v, want at most %d", n, time.Now(), maxCalls)
 				break
 			}
@@ -131,8 +137,9 @@ func TestJobRetriesAlthoughAnEarlierSlotDoes(t *testing.T) {
 	})
 }
 
-// A second call has the only place that Standbys allows when the first call's attempt fails. Its Wait
-// ends before the retry delay does, so the first call must make the second attempt itself.
+// Standbys allows one waiting call, and a second call is waiting when the first call's attempt fails. The first call must not
+// leave the retry to that standby, which gives up after two minutes, long before the retry delay of an hour ends.
+// So the first call makes both attempts, and the standby none.
 func TestJobRetriesAlthoughStandbysWait(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		job := f.dailyJobOn("a", core.JobOptions{Standbys: 1, Attempts: 2, RetryDelay: time.Hour, Wait: 2 * time.Minute})
@@ -147,8 +154,9 @@ func TestJobRetriesAlthoughStandbysWait(t *testing.T) {
 	})
 }
 
-// The day on which daylight saving time ends has 25 hours. So a start at 23:00 comes 24 hours after the last one,
-// counts as an early start of the next day, and waits for midnight. Standbys limits how many such calls wait.
+// 29 October 2000 has 25 hours in Berlin. A daily job has run at 00:00, so a start 24 hours later comes at 23:00 of the same
+// day. Run takes that for an early start of 30 October, and waits for midnight. Of ten such calls only as many as
+// Standbys allows may wait. The others return ErrDone at once, and 30 October runs once.
 func TestJobLimitsCallsThatComeEarly(t *testing.T) {
 	const (
 		standbys = 2
@@ -187,13 +195,16 @@ func TestJobLimitsCallsThatComeEarly(t *testing.T) {
 // when host b first finds the lock free, whether b waits or is started again each minute.
 func TestJobRetryDelayFollowsALostLock(t *testing.T) {
 	const delay = 5 * time.Minute
-	for _, wait := range []time.Duration{0, tryLockOnce} {
+	const waitWithoutLimit = 0
+	for _, wait := range []time.Duration{waitWithoutLimit, tryLockOnce} {
 		inFleet(t, func(t *testing.T, f *fleet) {
 			_ = f.dailyJobOn("a", core.JobOptions{}).Run(t.Context(), func(context.Context) error {
 				time.Sleep(time.Hour) // much longer than the delay
 				lose(t, f.host("operator"), "report")
 				lost := time.Now()
 
+				// The function of host a has still not returned. A call of host b that may not wait gets
+				// a RetryDelayError, and is repeated each minute, as by cron.
 				job := f.dailyJobOn("b", core.JobOptions{RetryDelay: delay, Wait: wait})
 				for time.Since(lost) < 2*delay {
 					if err := job.Run(t.Context(), succeed); !errors.As(err, new(*core.RetryDelayError)) {

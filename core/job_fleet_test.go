@@ -13,7 +13,8 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
-// A fleet is the hosts of one server, and the events of their jobs.
+// A fleet stands for several machines that run the same jobs. Each host is a provider on one server in memory,
+// and the fleet records the events of all their jobs.
 type fleet struct {
 	t      *testing.T
 	server *memory.Server
@@ -24,7 +25,7 @@ type fleet struct {
 	events []core.Event
 }
 
-// inFleet runs a test in virtual time, which begins at midnight in UTC.
+// inFleet runs a test with a new fleet, in virtual time, which begins at 2000-01-01T00:00:00Z.
 func inFleet(t *testing.T, test func(t *testing.T, f *fleet)) {
 	synctest.Test(t, func(t *testing.T) { test(t, &fleet{t: t, server: memory.NewServer()}) })
 }

@@ -41,8 +41,10 @@ func expectNewJobsAreListed(t *testing.T, n int) {
 		batchTime = 20 * roundTrip // generous for the requests before a run
 	)
 	maxDelay := time.Duration(1+n/batch) * batchTime
-	maxTotal := time.Duration(n) * roundTrip * 2 / 5 // far less than a turn of each job at the list's lock
+	timeIfJobsTookTurns := time.Duration(n) * roundTrip // at least one request of each job under the list's lock
+	maxTotal := timeIfJobsTookTurns * 2 / 5             // well below half of that
 	inFleet(t, func(t *testing.T, f *fleet) {
+		// The hook delays each request and each reply.
 		f.fault = func(context.Context, memory.Message) error {
 			time.Sleep(roundTrip / 2)
 			return nil
@@ -108,33 +110,17 @@ func TestJobRunsWhileTheListIsBusy(t *testing.T) {
 }
 
 // ListJobs returns the jobs that have run, in order of name, except those that were reset or whose names are too long.
-// The internal locks that store the list, whose names begin with a zero byte, show neither in events nor in List.
 func TestListJobs(t *testing.T) {
 	const maxListedName = 1000 // bytes; see ListJobs
-	var p *memory.Provider
-	p = open(t, &memory.Options{
-		Observer: core.ObserverFunc(func(_ context.Context, e core.Event) {
-			if strings.HasPrefix(e.Name, "\x00") {
-				t.Errorf("the observer sees an internal lock: %+v", e)
-			}
-		}),
-		// This hook fails nothing. It calls List during each write, when an internal lock may be held.
-		Fault: func(ctx context.Context, m memory.Message) error {
-			if m.Op == memory.OpWriteWord {
-				if all, _ := p.List(ctx, "\x00"); len(all) > 0 {
-					t.Errorf("List shows internal locks: %+v", all)
-				}
-			}
-			return nil
-		},
-	})
-	longest := strings.Repeat("a ", maxListedName/2)
+	p := open(t, nil)
+	longestListed := strings.Repeat("a ", maxListedName/len("a "))
 	tooLong := strings.Repeat("x", 64<<10)
-	want := []string{longest}
+	want := []string{longestListed}
 	for i := range 20 {
 		want = append(want, fmt.Sprintf("job %02d", i))
 	}
 
+	// All jobs run together, so they enter the list in no particular order.
 	var all sync.WaitGroup
 	for _, name := range append([]string{"reset", tooLong}, want...) {
 		all.Go(func() { expectNilError(t, core.NewJob(p, name, core.Daily(time.UTC), nil).Run(t.Context(), succeed)) })
@@ -149,36 +135,86 @@ func TestListJobs(t *testing.T) {
 	}
 }
 
-// A job's next run repairs its entry in the list of jobs, which a failover may have lost. Stored values
-// expire, so a run also writes the list again once a month, but not each day.
-func TestListOfJobsIsRepairedAndRefreshed(t *testing.T) {
+// Jobs store their records and the list of jobs in internal locks. Those locks show neither in events nor in List,
+// while jobs run together, are reset or are listed.
+func TestInternalLocksOfJobsAreHidden(t *testing.T) {
+	const internalPrefix = "\x00" // of the names of internal locks
+	var p *memory.Provider
+	checkEvent := func(_ context.Context, e core.Event) {
+		if strings.HasPrefix(e.Name, internalPrefix) {
+			t.Errorf("the observer sees an internal lock: %+v", e)
+		}
+	}
+	// This hook fails nothing. It calls List during each write, when an internal lock may be held.
+	checkList := func(ctx context.Context, m memory.Message) error {
+		if m.Op == memory.OpWriteWord {
+			if all, _ := p.List(ctx, internalPrefix); len(all) > 0 {
+				t.Errorf("List shows internal locks: %+v", all)
+			}
+		}
+		return nil
+	}
+	p = open(t, &memory.Options{Observer: core.ObserverFunc(checkEvent), Fault: checkList})
+
+	var all sync.WaitGroup
+	for i := range 20 {
+		job := core.NewJob(p, fmt.Sprint("job ", i), core.Daily(time.UTC), nil)
+		all.Go(func() { expectNilError(t, job.Run(t.Context(), succeed)) })
+	}
+	all.Wait()
+	expectNilError(t, core.NewJob(p, "job 0", nil, nil).Reset(t.Context()))
+	_, err := core.ListJobs(t.Context(), p)
+	expectNilError(t, err)
+}
+
+// The list of jobs is stored as numbered entries and their count. If a failover loses the count, the next new job
+// overwrites the first entry. The job that had this entry lists itself again with its next run.
+func TestListOfJobsIsRepaired(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		p := open(t, nil)
 		a := core.NewJob(p, "a", core.Daily(time.UTC), nil)
 		b := core.NewJob(p, "b", core.Daily(time.UTC), nil)
-
-		// The list is numbered entries and their count. The count is lost, so job b overwrites the entry of job a.
 		expectNilError(t, a.Run(ctx, succeed))
-		storeValue(t, p, listCountLock, "")
-		expectNilError(t, b.Run(ctx, succeed))
-		expectNilError(t, a.Force(ctx, succeed)) // This run lists job a again.
+		storeValue(t, p, listCountLock, "")    // The count is lost.
+		expectNilError(t, b.Run(ctx, succeed)) // Job b overwrites the entry of job a.
+
+		expectNilError(t, a.Force(ctx, succeed))
 		if list, err := core.ListJobs(ctx, p); len(list) != 2 {
 			t.Errorf("the list is %+v, %v; want both jobs", list, err)
 		}
+	})
+}
 
-		const refreshDays = 30 // the product's refreshAge
-		for _, days := range []int{1, refreshDays + 1} {
+// Stored values expire, so a run writes the count of the list of jobs again once a month, but not each day.
+func TestListOfJobsIsRefreshedMonthly(t *testing.T) {
+	const (
+		day        = 24 * time.Hour
+		refreshAge = 30 * day // the product's constant of that name
+	)
+	for _, test := range []struct {
+		secondRunAfter time.Duration
+		wantWritten    bool
+	}{
+		{secondRunAfter: day, wantWritten: false},
+		{secondRunAfter: refreshAge + day, wantWritten: true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx := t.Context()
+			p := open(t, nil)
+			job := core.NewJob(p, "a", core.Daily(time.UTC), nil)
+			expectNilError(t, job.Run(ctx, succeed))
 			before, _ := core.ReadValue(ctx, p.NewLock(listCountLock))
-			time.Sleep(time.Duration(days) * 24 * time.Hour)
-			expectNilError(t, a.Run(ctx, succeed))
+
+			time.Sleep(test.secondRunAfter)
+			expectNilError(t, job.Run(ctx, succeed))
 			after, _ := core.ReadValue(ctx, p.NewLock(listCountLock))
 			written := after.Token > before.Token // A value has the token of the hold that last wrote it.
-			if want := days > refreshDays; after.Text != before.Text || written != want {
-				t.Errorf("after %d days the count goes from %v to %v; want the same text, written again: %v", days, before, after, want)
+			if after.Text != before.Text || written != test.wantWritten {
+				t.Errorf("after %v the count goes from %v to %v; want the same text, written again: %v", test.secondRunAfter, before, after, test.wantWritten)
 			}
-		}
-	})
+		})
+	}
 }
 
 // NextDue is the due time that follows the last start, even when it has passed. It is zero if that is unknown.
@@ -249,40 +285,48 @@ func TestStandbyOfARunningJobDoesNotInspect(t *testing.T) {
 	})
 }
 
-// ListJobs inspects the lock of each running job, to see whether its host is alive. That needs only a few connections,
-// and a login that may not inspect still gets the list. An outage is an error.
-func TestListOfRunningJobs(t *testing.T) {
+// startRunningJobs starts n jobs on p, a second apart in virtual time. They run until stop is called.
+func startRunningJobs(t *testing.T, p core.Provider, n int) (stop func()) {
+	var runs sync.WaitGroup
+	end := make(chan struct{})
+	for i := range n {
+		runs.Go(func() {
+			expectNilError(t, core.NewJob(p, fmt.Sprint(i), core.Daily(time.UTC), nil).Run(t.Context(), func(context.Context) error {
+				<-end
+				return nil
+			}))
+		})
+		time.Sleep(time.Second)
+	}
+	return func() {
+		close(end)
+		runs.Wait()
+	}
+}
+
+// expectListOfRunningJobs checks that ListJobs returns n jobs, all of which are running.
+func expectListOfRunningJobs(t *testing.T, p core.LockProvider, n int) {
+	t.Helper()
+	list, err := core.ListJobs(t.Context(), p)
+	if len(list) != n || slices.ContainsFunc(list, func(s core.JobStatus) bool { return s.State != core.JobRunning }) {
+		t.Errorf("the list is %+v, %v; want %d running jobs", list, err, n)
+	}
+}
+
+// ListJobs inspects the lock of each running job, to see whether its host is alive. It inspects at most four at a time,
+// so it works on a server that has only four connections to spare.
+func TestListOfRunningJobsNeedsFewConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const (
 			maxInspects = 4 // at a time; see ListJobs
 			jobs        = 3 * maxInspects
 		)
-		ctx := t.Context()
 		p := open(t, nil)
-		var runs sync.WaitGroup
-		end := make(chan struct{})
-		defer runs.Wait()
-		defer close(end)
-		for i := range jobs {
-			runs.Go(func() {
-				expectNilError(t, core.NewJob(p, fmt.Sprint(i), core.Daily(time.UTC), nil).Run(ctx, func(context.Context) error {
-					<-end
-					return nil
-				}))
-			})
-			time.Sleep(time.Second)
-		}
-		expectRunning := func(beforeInspect func() error) {
-			t.Helper()
-			list, err := core.ListJobs(ctx, inspectHook{Provider: p, before: beforeInspect})
-			if len(list) != jobs || slices.ContainsFunc(list, func(s core.JobStatus) bool { return s.State != core.JobRunning }) {
-				t.Errorf("the list is %+v, %v; want %d running jobs", list, err, jobs)
-			}
-		}
+		stop := startRunningJobs(t, p, jobs)
+		defer stop()
 
-		// Each Inspect takes one of the server's few connections for a second.
 		connections := make(chan struct{}, maxInspects)
-		expectRunning(func() error {
+		useAConnectionForASecond := func() error {
 			select {
 			case connections <- struct{}{}:
 				time.Sleep(time.Second)
@@ -291,13 +335,34 @@ func TestListOfRunningJobs(t *testing.T) {
 			default:
 				return errors.New("too many connections")
 			}
-		})
+		}
+		expectListOfRunningJobs(t, inspectHook{Provider: p, before: useAConnectionForASecond}, jobs)
+	})
+}
 
-		// The login may not inspect.
-		expectRunning(func() error { return &core.BackendError{Class: core.Denied, Err: errors.New("no scripts")} })
+// ListJobs inspects the lock of each running job, to see whether its host is alive. A login that may not inspect
+// still gets the list, with those jobs as running.
+func TestListOfRunningJobsWithoutTheRightToInspect(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const jobs = 12 // more than ListJobs inspects at a time
+		p := open(t, nil)
+		stop := startRunningJobs(t, p, jobs)
+		defer stop()
 
-		// The backend is down.
-		_, err := core.ListJobs(ctx, inspectHook{Provider: p, before: func() error { return core.ErrUnavailable }})
+		deny := func() error { return &core.BackendError{Class: core.Denied, Err: errors.New("no scripts")} }
+		expectListOfRunningJobs(t, inspectHook{Provider: p, before: deny}, jobs)
+	})
+}
+
+// ListJobs inspects the lock of each running job, to see whether its host is alive. An outage at that step is an error.
+func TestListOfRunningJobsFailsInAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const jobs = 12 // more than ListJobs inspects at a time
+		p := open(t, nil)
+		stop := startRunningJobs(t, p, jobs)
+		defer stop()
+
+		_, err := core.ListJobs(t.Context(), inspectHook{Provider: p, before: func() error { return core.ErrUnavailable }})
 		expectError(t, err, core.ErrUnavailable)
 	})
 }
