@@ -81,12 +81,13 @@ func (c bareClaimer) Claim(ctx context.Context) (Claim, error) {
 	return bareClaim{claim.(*fakeClaim)}, nil
 }
 
-// A backend need not implement the optional interfaces for leases, reports of a loss and local hand-off. A lock then
-// passes to the next waiter by an ordinary release and acquire, even with Config.LocalHandoff.
+// Config.LocalHandoff lets a release pass the lock directly to a waiter in the same process, if the backend supports that.
+// A backend with only the required methods does not, and its waiter must still get the lock, by an ordinary acquire.
 func TestClaimWithoutOptionalMethods(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{}
-		e := f.engine(t, func(c *Config) { c.LocalHandoff = Handoff{Count: 10, For: time.Hour} })
+		e := f.engine(t, func(c *Config) { c.LocalHandoff = Handoff{Count: 10, For: time.Hour} }) // generous limits
+		// The grants of a bareClaimer have none of the optional methods.
 		l := e.NewLock("a", bareClaimer{fakeClaimer{f, "a"}})
 		first := acquire(t, l)
 		granted := make(chan core.Handle)
@@ -113,7 +114,8 @@ func TestEngineWithoutLeasesLosesNoHold(t *testing.T) {
 	})
 }
 
-// A lostDuringLeaseClaim loses its hold while the engine calls Lease.
+// A lostDuringLeaseClaim marks its lock as lost when the engine calls Lease, which the engine does just after the
+// grant to schedule the renewals.
 type lostDuringLeaseClaim struct {
 	*fakeClaim
 	engine *Engine

@@ -48,8 +48,9 @@ func (a *abandonedNames) has(name string) bool {
 	return ok
 }
 
-// The leak detector's timer attaches a runtime cleanup to each handle that is held for a while. The garbage collector
-// then releases the lock of a handle that the program has dropped, and leaves alone one that the program keeps.
+// If a program drops a handle without releasing it, the garbage collector releases the lock, and the observer gets
+// EventAbandoned. A handle that the program keeps is left alone. This works by a runtime cleanup, which a timer of
+// the engine (the leak detector) attaches to each handle that has been held for 100 to 200 ms.
 func TestOldHoldGetsACleanup(t *testing.T) {
 	f := &fakeBackend{}
 	var abandoned abandonedNames
@@ -72,7 +73,8 @@ func TestOldHoldGetsACleanup(t *testing.T) {
 	e.waitUntil(t, "the leak timer has stopped", e.leakTimerStopped)
 }
 
-// acquireWithCleanup returns a handle that has its cleanup, so only the caller refers to it.
+// acquireWithCleanup acquires the lock, and waits until the engine has attached the runtime cleanup that detects a
+// dropped handle. From then on only the caller keeps the handle alive.
 //
 //go:noinline
 func acquireWithCleanup(t *testing.T, l core.Lock, e *Engine) *handle {
@@ -87,8 +89,9 @@ func acquireWithCleanup(t *testing.T, l core.Lock, e *Engine) *handle {
 	return h
 }
 
-// A program that has called Done may keep only that channel, and drop both the handle and the provider. The garbage
-// collector must then neither release the lock nor free its state, the hold, until the lock has ended.
+// The garbage collector normally releases the lock of a dropped handle. But a program that has called Done may keep only
+// that channel, and drop both the handle and the provider. The lock must then stay held, and its state (the type hold)
+// in memory, until the lock ends. The test watches that state through a weak pointer, which does not keep it alive.
 func TestDoneKeepsAnOldHoldUntilItEnds(t *testing.T) {
 	acquireAndDropEverything := func() weak.Pointer[hold] {
 		e, err := New(Config{Backend: "test", NeverBlocks: true})
@@ -155,8 +158,10 @@ func collectGarbage() {
 // Close stops the timer by which the engine watches for dropped handles, at whatever moment it is called. Many
 // engines are closed at random times, half of them with their lock still held.
 func TestCloseStopsTheLeakDetector(t *testing.T) {
+	const engines = 100
 	var all sync.WaitGroup
-	for i := range 100 {
+	for i := range engines {
+		releaseBeforeClose := i%2 == 0
 		all.Go(func() {
 			e, err := New(Config{Backend: "test", NeverBlocks: true})
 			if err != nil {
@@ -167,9 +172,10 @@ func TestCloseStopsTheLeakDetector(t *testing.T) {
 			if err != nil {
 				t.Error(err)
 			}
-			// The timer fires after one cleanupDelay and after two. The sleep ends before, between or after these times.
+			// The timer fires 100 ms (cleanupDelay) and 200 ms after the acquire. This sleep of 50 to 250 ms
+			// ends before, between or after these times.
 			time.Sleep(cleanupDelay/2 + rand.N(2*cleanupDelay))
-			if i%2 == 0 {
+			if releaseBeforeClose {
 				if err := held.Release(context.Background()); err != nil {
 					t.Error(err)
 				}
@@ -187,8 +193,9 @@ func TestCloseStopsTheLeakDetector(t *testing.T) {
 // The following tests enable the leak detector inside a synctest bubble. That is safe because
 // they keep each handle with a cleanup until Release has stopped the cleanup.
 
-// A runtime cleanup releases the lock of a dropped handle, but is too costly for short holds. So a timer with the
-// period cleanupDelay attaches it only at its second tick after the acquire, even if older handles have theirs.
+// A runtime cleanup releases the lock of a dropped handle, but is too costly for locks that are held briefly. So a timer,
+// which ticks every cleanupDelay (100 ms), attaches the cleanup only at its second tick after the acquire. An older
+// handle that has its cleanup already must not change that.
 func TestNewHoldGetsNoCleanupTooEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const halfTick = cleanupDelay / 2 // keeps each check away from the ticks

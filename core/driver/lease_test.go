@@ -16,8 +16,8 @@ import (
 	"github.com/distlock/distlock-go/core/locktest"
 )
 
-// Without a successful renewal, a handle ends before the server's lease does. For that the client counts the lease
-// from before its request, however slow the grant was, and relies only on trustedLease: the lease less a safety margin.
+// Without a successful renewal, a handle must end before the server's lease (10 s) does. So the client relies only on
+// trustedLease (about 9.9 s), and counts that from when it sent its request, however slow the grant was.
 func TestDeadlineCountsFromBeforeTheRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const grantDelay = time.Second
@@ -29,7 +29,8 @@ func TestDeadlineCountsFromBeforeTheRequest(t *testing.T) {
 		h := acquire(t, f.lock(f.defaultEngine(t), "a"))
 		expiryOnServer := f.owners["a"].until
 
-		time.Sleep(trustedLease - grantDelay - time.Nanosecond)
+		deadline := start.Add(trustedLease)
+		time.Sleep(time.Until(deadline) - time.Nanosecond)
 		if err := h.Err(); err != nil {
 			t.Errorf("a nanosecond before the deadline Err is %v, want nil", err)
 		}
@@ -105,13 +106,14 @@ func TestFailingRenewalsLoseAtTheDeadlineAndNotBefore(t *testing.T) {
 			firstRenewal = leaseDuration / 3  // when the engine renews a lease
 			retryDelay   = leaseDuration / 50 // its pause after a failed renewal
 			retries      = int((trustedLease - firstRenewal) / retryDelay)
+			wantAttempts = 1 + retries // the first renewal, and the retries that fit in before the loss
 		)
 		f := &fakeBackend{onRenew: func(context.Context, int) error { return errDown }}
 		start := time.Now()
 		h := acquire(t, f.lock(f.defaultEngine(t), "a"))
 		wantSame(t, "the time until the loss", lostAfter(t, h, start), trustedLease)
 		wantError(t, "Err", h.Err(), errDown)
-		wantSame(t, "attempts to renew", len(f.renewals(start)), 1+retries)
+		wantSame(t, "attempts to renew", len(f.renewals(start)), wantAttempts)
 	})
 }
 
@@ -302,8 +304,8 @@ func TestMaxHold(t *testing.T) {
 	})
 }
 
-// The client relies on a lease for trustedLease from its request. If an overloaded server takes that long to grant
-// the lock, the grant is useless: TryAcquire fails with ErrUnavailable, and releases it.
+// The client relies on a lease of 10 s for trustedLease (about 9.9 s) from its request. If an overloaded server takes
+// that long to grant the lock, the grant is useless: TryAcquire fails with ErrUnavailable, and releases it.
 func TestLateGrantIsRejectedAndReleased(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{onClaim: succeedAfter(trustedLease)}
@@ -318,18 +320,23 @@ func TestLateGrantIsRejectedAndReleased(t *testing.T) {
 	})
 }
 
-// The client relies on a lease for trustedLease from its request. If an overloaded server takes that long to grant
-// the lock, Acquire asks again, until a grant arrives in time.
+// The client relies on a lease of 10 s for trustedLease (about 9.9 s) from its request. If an overloaded server takes
+// that long to grant the lock, the grant is useless. Acquire then asks again, until a grant arrives in time.
 func TestAcquireAsksAgainAfterALateGrant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const lateGrants = 3
+		const (
+			lateGrants   = 3
+			tooLate      = trustedLease
+			justInTime   = trustedLease - time.Nanosecond
+			longestPause = time.Second // of the engine, between a late grant and its next request
+		)
 		requests := 0
 		f := &fakeBackend{onClaim: func(context.Context) error {
 			requests++
 			if requests <= lateGrants {
-				time.Sleep(trustedLease)
+				time.Sleep(tooLate)
 			} else {
-				time.Sleep(trustedLease - time.Nanosecond) // just in time
+				time.Sleep(justInTime)
 			}
 			return nil
 		}}
@@ -338,10 +345,10 @@ func TestAcquireAsksAgainAfterALateGrant(t *testing.T) {
 		defer h.Release(t.Context())
 
 		wantSame(t, "requests", requests, lateGrants+1)
-		const inRequests = (lateGrants+1)*trustedLease - time.Nanosecond
-		const most = inRequests + lateGrants*time.Second // The engine pauses for at most a second after each late grant.
-		if took := time.Since(start); took < inRequests || took > most {
-			t.Errorf("Acquire took %v, want %v to %v", took, inRequests, most)
+		const least = lateGrants*tooLate + justInTime
+		const most = least + lateGrants*longestPause
+		if took := time.Since(start); took < least || took > most {
+			t.Errorf("Acquire took %v, want %v to %v", took, least, most)
 		}
 	})
 }

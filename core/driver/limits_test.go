@@ -1,49 +1,50 @@
 package driver
 
 import (
-	"context"
 	"slices"
 	"testing"
 
 	"github.com/distlock/distlock-go/core"
 )
 
-// If another process uses a semaphore with a different limit, the observer is told. The same mismatch is not
-// reported again until a different one has been seen.
+// Each acquire of a semaphore may find that another process uses it with a different limit. The observer is told, but
+// not about the same limit twice in a row.
 func TestEachLimitMismatchIsReportedOnce(t *testing.T) {
 	const (
-		token    = 7
-		ownLimit = 3
-		unknown  = 0 // no other limit was found
-	)
-	var reported []string
-	e, err := New(Config{Backend: "test", Observer: core.ObserverFunc(func(_ context.Context, ev core.Event) {
-		if ev.Type != core.EventLimitMismatch || ev.Kind != core.KindSemaphore || ev.Name != "s" || ev.Token != token {
-			t.Errorf("the observer got %+v, want EventLimitMismatch for the semaphore s with the token %d", ev, token)
-		}
-		reported = append(reported, ev.Err.Error())
-	})})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer e.Close()
+		semaphore = "s"
+		token     = 7 // any fencing token
+		ownLimit  = 3
+		unknown   = 0 // The acquire has found no other limit.
 
-	var l Limits
-	for i, step := range []struct {
-		otherLimits []int // that acquires find, one after the other
+		reportOf2 = "the limit is 3 here and 2 elsewhere"
+		reportOf5 = "the limit is 3 here and 5 elsewhere"
+	)
+	for name, c := range map[string]struct {
+		otherLimits []int // what successive acquires find
 		want        []string
 	}{
-		{otherLimits: []int{unknown, ownLimit}, want: nil},
-		{otherLimits: []int{2, 2, unknown, 2, ownLimit}, want: []string{"the limit is 3 here and 2 elsewhere"}},
-		{otherLimits: []int{5, 5}, want: []string{"the limit is 3 here and 5 elsewhere"}},
-		{otherLimits: []int{2}, want: []string{"the limit is 3 here and 2 elsewhere"}},
+		"no mismatch": {otherLimits: []int{unknown, ownLimit}, want: nil},
+		"one mismatch, with other results in between": {
+			otherLimits: []int{unknown, ownLimit, 2, 2, unknown, 2, ownLimit},
+			want:        []string{reportOf2},
+		},
+		"a second mismatch":          {otherLimits: []int{2, ownLimit, 5, 5}, want: []string{reportOf2, reportOf5}},
+		"the first mismatch returns": {otherLimits: []int{2, 5, 5, 2}, want: []string{reportOf2, reportOf5, reportOf2}},
 	} {
-		reported = nil
-		for _, other := range step.otherLimits {
-			l.Compare(t.Context(), e, "s", token, ownLimit, other)
+		var reported []string
+		e := new(fakeBackend).engine(t, onEachEvent(func(ev core.Event) {
+			if ev.Type != core.EventLimitMismatch || ev.Kind != core.KindSemaphore || ev.Name != semaphore || ev.Token != token {
+				t.Errorf("%s: the observer got %+v, want EventLimitMismatch with the semaphore's name and token", name, ev)
+			}
+			reported = append(reported, ev.Err.Error())
+		}))
+
+		var limits Limits
+		for _, otherLimit := range c.otherLimits {
+			limits.Compare(t.Context(), e, semaphore, token, ownLimit, otherLimit)
 		}
-		if !slices.Equal(reported, step.want) {
-			t.Errorf("step %d: the observer got %q, want %q", i, reported, step.want)
+		if !slices.Equal(reported, c.want) {
+			t.Errorf("%s: the observer got %q, want %q", name, reported, c.want)
 		}
 	}
 }

@@ -42,8 +42,9 @@ func TestBackendErrorAfterAWaitInTheLocalQueue(t *testing.T) {
 	})
 }
 
-// Of the waiters in one process only the first asks the server. The others still learn of an outage that begins
-// while they wait, through the callback that core.AcquireAll puts into the context under the key EventWaiting.
+// A caller can learn why its Acquire waits, by a callback in the context under the key EventWaiting. Of the waiters in
+// one process only the first asks the server. If the server goes down, the callback of a waiter behind the first must
+// report that outage too, and not the holder for which the wait began.
 func TestOutageIsReportedFromTheLocalQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var down atomic.Bool

@@ -98,24 +98,37 @@ type rejectingClaimer struct{ fakeClaimer }
 
 func (rejectingClaimer) WithLease(time.Duration) (Claimer, error) { return nil, errDown }
 
-// core.WithTerms gives one lock its own lease or MaxHold. The engine rejects invalid terms itself, and asks the
-// backend only about a lease that differs from the provider's, which is leaseDuration here.
+// core.WithTerms gives one lock its own lease or MaxHold. The engine itself rejects a lease below MinLease (100 ms).
+// It asks the backend only about a valid lease that differs from the provider's, and returns the backend's refusal.
 func TestTermsAreCheckedByEngineThenClaimer(t *testing.T) {
-	for _, c := range []struct {
+	const providersLease = leaseDuration
+	for name, c := range map[string]struct {
 		terms         core.Terms
 		wantPlain     error // from a backend that has one lease for all locks
 		wantRejecting error // from a backend that returns errDown whenever it is asked
 	}{
-		{terms: core.Terms{Lease: leaseDuration}, wantPlain: nil, wantRejecting: nil},
-		{terms: core.Terms{MaxHold: time.Hour}, wantPlain: nil, wantRejecting: nil},
-		{terms: core.Terms{Lease: MinLease}, wantPlain: errors.ErrUnsupported, wantRejecting: errDown},
-		{terms: core.Terms{Lease: MinLease - time.Nanosecond}, wantPlain: core.ErrInvalid, wantRejecting: core.ErrInvalid},
+		"the provider's lease needs no support": {
+			terms:     core.Terms{Lease: providersLease},
+			wantPlain: nil, wantRejecting: nil,
+		},
+		"MaxHold needs no support": {
+			terms:     core.Terms{MaxHold: time.Hour},
+			wantPlain: nil, wantRejecting: nil,
+		},
+		"another lease is up to the backend": {
+			terms:     core.Terms{Lease: MinLease},
+			wantPlain: errors.ErrUnsupported, wantRejecting: errDown,
+		},
+		"too short a lease never reaches the backend": {
+			terms:     core.Terms{Lease: MinLease - time.Nanosecond},
+			wantPlain: core.ErrInvalid, wantRejecting: core.ErrInvalid,
+		},
 	} {
 		f := &fakeBackend{}
 		e := f.defaultEngine(t)
 		check := func(l core.Lock, want error) {
 			if _, err := core.WithTerms(l, c.terms).TryAcquire(t.Context()); !errors.Is(err, want) {
-				t.Errorf("%s with %+v: %v, want %v", l.Name(), c.terms, err, want)
+				t.Errorf("%s, on the %s backend: %v, want %v", name, l.Name(), err, want)
 			}
 		}
 		check(f.lock(e, "plain"), c.wantPlain)
@@ -157,7 +170,7 @@ func (c termedClaimer) WithLease(time.Duration) (Claimer, error) {
 	return fakeClaimer{c.fakeBackend, "own lease"}, nil
 }
 
-// A termedGatedClaimer has a termedClaimer as its gate.
+// A termedGatedClaimer is a semaphore that accepts any lease, and whose gate is a termedClaimer.
 type termedGatedClaimer struct{ fakeClaimer }
 
 func (c termedGatedClaimer) WithLease(time.Duration) (Claimer, error) { return c, nil }

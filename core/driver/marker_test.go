@@ -6,23 +6,28 @@ import (
 	"time"
 )
 
-// The failover marker is a stored format: a version, a random ID, the time in µs since which the server is the
-// primary, and the quoted identity of the server. A reader ignores any fields that a later release appends.
+// To detect a failover, clients store a text on the server, the marker. Different releases share its format: a version,
+// a random ID, the time in µs since which the server is the primary, and the quoted identity of the server. A reader
+// ignores any fields that a later release appends.
 func TestTheFormatOfTheMarker(t *testing.T) {
 	const (
-		text = `1 abc 1700000000000000 "a b"`
-		age  = 7 * time.Microsecond
+		text         = `1 abc 1700000000000000 "a b"`
+		primarySince = 1700000000000000     // as in text
+		server       = "a b"                // as in text; the space needs the quotes
+		age          = 7 * time.Microsecond // arbitrary
 	)
-	now := time.UnixMicro(1700000000000000).Add(age)
-	m, valid := markerFor(Sighting{Server: "a b", Marker: text + " later fields", Now: now})
+	now := time.UnixMicro(primarySince).Add(age)
+	readFromServer := Sighting{Server: server, Marker: text + " later fields", Now: now}
+
+	m, valid := markerFor(readFromServer)
 	wantSame(t, "the stored marker is valid", valid, true)
 	wantSame(t, "the marker as text", m.String(), text)
 	wantSame(t, "the age of the marker", m.age(now), age)
 }
 
-// To detect a failover, clients store a marker on the server, which says since when that server is the primary. A marker whose
-// time is up to maxMarkerLead ahead of the server's clock is valid. One that is further ahead, as after the clock was set back,
-// must be written anew.
+// To detect a failover, clients store a marker on the server, which says since when that server is the primary. A marker
+// whose time is up to maxMarkerLead (1 s) ahead of the server's clock is valid. One that is further ahead, as after the
+// clock was set back, must be written anew.
 func TestAMarkerMayBeALittleAhead(t *testing.T) {
 	now := time.UnixMicro(1700000000000000) // any whole microsecond, the unit of a marker
 	for lead, wantValid := range map[time.Duration]bool{maxMarkerLead: true, maxMarkerLead + time.Microsecond: false} {

@@ -28,35 +28,52 @@ func TestFailedClaimReturnsItsErrorAndLeavesTheLocalQueue(t *testing.T) {
 	})
 }
 
-// TryAcquire of a held lock returns ErrNotAcquired without any delay, whoever holds the lock or waits for it. Two
+// wantRefusedAtOnce checks that TryAcquire returns ErrNotAcquired, and takes no virtual time.
+func wantRefusedAtOnce(t *testing.T, where string, l core.Lock) {
+	t.Helper()
+	start := time.Now()
+	if _, err := l.TryAcquire(t.Context()); !errors.Is(err, core.ErrNotAcquired) || time.Since(start) != 0 {
+		t.Errorf("%s: TryAcquire returned %v after %v, want ErrNotAcquired at once", where, err, time.Since(start))
+	}
+}
+
+// TryAcquire of a held lock returns ErrNotAcquired without any delay, in the holder's process and in another. Two
 // engines on one backend stand for two processes.
 func TestTryAcquireReturnsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBackend{}
 		ours := f.lock(f.defaultEngine(t), "a")
 		theirs := f.lock(f.defaultEngine(t), "a")
-		wantRefusedAtOnce := func(where string, l core.Lock) {
-			t.Helper()
-			start := time.Now()
-			if _, err := l.TryAcquire(t.Context()); !errors.Is(err, core.ErrNotAcquired) || time.Since(start) != 0 {
-				t.Errorf("%s: TryAcquire returned %v after %v, want ErrNotAcquired at once", where, err, time.Since(start))
-			}
-		}
 		h := acquire(t, ours)
-		wantRefusedAtOnce("in the holder's process", ours)
-		wantRefusedAtOnce("in another process", theirs)
+		wantRefusedAtOnce(t, "in the holder's process", ours)
+		wantRefusedAtOnce(t, "in another process", theirs)
 
+		// The refused call has left nothing behind that blocks an acquire.
+		h.Release(t.Context())
+		acquire(t, theirs).Release(t.Context())
+	})
+}
+
+// TryAcquire does not queue behind an Acquire of its own process that waits for the lock. It fails at once, and the
+// Acquire goes on waiting until it is cancelled. Two engines on one backend stand for two processes.
+func TestTryAcquireDoesNotQueueBehindAWaiter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakeBackend{}
+		otherProcess := f.defaultEngine(t)
+		holder := acquire(t, f.lock(otherProcess, "a"))
+		l := f.lock(f.defaultEngine(t), "a")
 		ctx, cancel := context.WithCancel(t.Context())
-		waiter := startAcquire(ctx, theirs)
-		wantRefusedAtOnce("in a process that has a waiter", theirs)
+		waiter := startAcquire(ctx, l)
+
+		wantRefusedAtOnce(t, "in a process that has a waiter", l)
 		cancel()
 		if err := <-waiter; !errors.Is(err, core.ErrNotAcquired) || !errors.Is(err, context.Canceled) {
 			t.Errorf("the cancelled wait: %v, want ErrNotAcquired and Canceled", err)
 		}
 
-		// The failed calls have left nothing behind that blocks an acquire.
-		h.Release(t.Context())
-		acquire(t, theirs).Release(t.Context())
+		// The two failed calls have left nothing behind that blocks an acquire.
+		holder.Release(t.Context())
+		acquire(t, l).Release(t.Context())
 	})
 }
 
@@ -168,7 +185,8 @@ func TestWaitReturnsTheReasonPassedToBusy(t *testing.T) {
 	for _, reason := range []error{nil, namedHolder} {
 		synctest.Test(t, func(t *testing.T) {
 			f := &fakeBackend{}
-			l := f.defaultEngine(t).NewLock("a", busyQueuer{fakeClaimer{f, "a"}, reason})
+			backend := busyQueuer{fakeClaimer: fakeClaimer{f, "a"}, reason: reason} // It reports the reason, and never grants the lock.
+			l := f.defaultEngine(t).NewLock("a", backend)
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			_, err := l.Acquire(ctx)

@@ -18,43 +18,62 @@ type placeKeeper struct {
 
 func (k *placeKeeper) GaveUp() { k.calls.Add(1) }
 
-// Of the waiters in one process only the first asks the server, and the others queue behind it. A PlaceKeeper is a
-// backend that keeps one place at the server for them all. So that it can give up that place, the engine calls GaveUp
-// for each failed acquire that has queued behind another, and for no other.
-func TestAPlaceKeeperLearnsOfEachQueuedAcquireThatFails(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		e := new(fakeBackend).defaultEngine(t)
-		heldElsewhere := &replyingClaimer{reply: core.ErrNotAcquired}
-		keeper := &placeKeeper{Claimer: heldElsewhere}
-		l := e.NewLock("a", keeper)
+// lockHeldElsewhere returns the lock "a" of e, on a backend that never grants it and counts the calls of GaveUp.
+func lockHeldElsewhere(e *Engine) (core.Lock, *placeKeeper) {
+	keeper := &placeKeeper{Claimer: &replyingClaimer{reply: core.ErrNotAcquired}}
+	return e.NewLock("a", keeper), keeper
+}
 
-		// Three acquires line up, and all will time out: first the head, then the last, then the middle one.
+// Of the waiters in one process only the first asks the server, and the others queue behind it. LastQueued tells a
+// backend the deadline of the last in that queue, which need not be the latest deadline.
+func TestLastQueuedReturnsTheDeadlineOfTheLastInLine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const (
-			headTimeout   = 1 * time.Second
+			firstTimeout  = 1 * time.Second
 			middleTimeout = 3 * time.Second
 			lastTimeout   = 2 * time.Second
 		)
-		head := startAcquire(t.Context(), core.Within(l, headTimeout))
-		middle := startAcquire(t.Context(), core.Within(l, middleTimeout))
-		last := startAcquire(t.Context(), core.Within(l, lastTimeout))
+		e := new(fakeBackend).defaultEngine(t)
+		l, _ := lockHeldElsewhere(e)
+		for _, timeout := range []time.Duration{firstTimeout, middleTimeout, lastTimeout} {
+			startAcquire(t.Context(), core.Within(l, timeout))
+		}
 
-		// LastQueued tells the backend the deadline of the last in line, which need not be the latest deadline.
-		deadline, _ := e.LastQueued(core.KindLock, "a", false /* gate */)
-		wantSame(t, "the time until the deadline from LastQueued", time.Until(deadline), lastTimeout)
+		const ofSemaphoreGate = false // The question is about the lock itself.
+		deadline, _ := e.LastQueued(core.KindLock, "a", ofSemaphoreGate)
+		wantSame(t, "the time until the deadline", time.Until(deadline), lastTimeout)
+	})
+}
 
-		// Neither a TryAcquire nor the head ever queues behind another acquire.
+// A PlaceKeeper is a backend that keeps one place at the server for all waiters of a process. The engine calls its
+// GaveUp only for a failed acquire that has queued behind another. Neither a TryAcquire nor the first waiter has.
+func TestAPlaceKeeperIsNotToldOfAcquiresThatNeverQueued(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, keeper := lockHeldElsewhere(new(fakeBackend).defaultEngine(t))
+		first := startAcquire(t.Context(), core.Within(l, time.Second))
+		startAcquire(t.Context(), core.Within(l, time.Hour)) // This one queues, but does not fail before the check.
+
 		_, err := l.TryAcquire(t.Context())
 		wantError(t, "TryAcquire", err, core.ErrNotAcquired)
-		<-head
-		wantSame(t, "calls of GaveUp after TryAcquire and the head have failed", keeper.calls.Load(), 0)
+		<-first // It times out.
+		wantSame(t, "calls of GaveUp", keeper.calls.Load(), 0)
+	})
+}
 
-		// The last acquire times out while it is still queued.
-		<-last
-		wantSame(t, "calls of GaveUp after the last has failed", keeper.calls.Load(), 1)
+// Of the waiters in one process only the first asks the server, and the others queue behind it. A PlaceKeeper is a
+// backend that keeps one place at the server for them all. So that it can give up that place, the engine calls GaveUp
+// for each failed acquire that has queued, whether or not that acquire has reached the front since.
+func TestAPlaceKeeperLearnsOfEachQueuedAcquireThatFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, keeper := lockHeldElsewhere(new(fakeBackend).defaultEngine(t))
+		startAcquire(t.Context(), core.Within(l, 1*time.Second)) // the first waiter, which never queues
+		reachesTheFront := startAcquire(t.Context(), core.Within(l, 3*time.Second))
+		staysQueued := startAcquire(t.Context(), core.Within(l, 2*time.Second))
 
-		// The middle one has moved up to the head, but counts too, because it had queued.
-		<-middle
-		wantSame(t, "calls of GaveUp after the last and the middle one have failed", keeper.calls.Load(), 2)
+		<-staysQueued
+		wantSame(t, "calls of GaveUp after one queued acquire has timed out", keeper.calls.Load(), 1)
+		<-reachesTheFront
+		wantSame(t, "calls of GaveUp after both have timed out", keeper.calls.Load(), 2)
 	})
 }
 

@@ -53,7 +53,12 @@ func (q *stayingQueuer) Wait(ctx context.Context, busy func(error)) (Claim, erro
 // A backend with its own queue may keep waiting through an error that somebody must fix, such as a refused login. The observer
 // then gets one EventDegraded however often that error comes, and EventRecovered with the grant.
 func TestMistakeThatTheBackendWaitsOutIsObserved(t *testing.T) {
-	observer := new(replyingClaimer) // It records only EventDegraded and EventRecovered.
+	var events []core.EventType
+	observer := core.ObserverFunc(func(_ context.Context, ev core.Event) {
+		if ev.Type == core.EventDegraded || ev.Type == core.EventRecovered {
+			events = append(events, ev.Type)
+		}
+	})
 	e, err := New(Config{Backend: "test", Observer: observer})
 	if err != nil {
 		t.Fatal(err)
@@ -63,13 +68,13 @@ func TestMistakeThatTheBackendWaitsOutIsObserved(t *testing.T) {
 	backend := stayingQueuer{reasonsBeforeGrant: []error{core.ErrNotAcquired, refusedLogin, refusedLogin}}
 	h := acquire(t, e.NewLock("a", &backend))
 	defer h.Release(t.Context())
-	if want := []core.EventType{core.EventDegraded, core.EventRecovered}; !slices.Equal(observer.events, want) {
-		t.Errorf("the events were %v, want %v", observer.events, want)
+	if want := []core.EventType{core.EventDegraded, core.EventRecovered}; !slices.Equal(events, want) {
+		t.Errorf("the events were %v, want %v", events, want)
 	}
 }
 
-// SameReason decides whether a wait has a new reason to report. Errors are different reasons if they differ in their class, in
-// their advice, or in whether they mean a holder, as any two of the table do. Their text does not count.
+// SameReason decides whether a wait has a new reason to report. Errors are different reasons if they differ in their
+// class, in their advice to the operator, or in whether they mean a holder. So each error here is the same reason only as itself.
 func TestSameReason(t *testing.T) {
 	reasons := map[string]error{
 		"no reason to wait":             nil,
@@ -84,7 +89,13 @@ func TestSameReason(t *testing.T) {
 			wantSame(t, "SameReason of "+nameA+" and "+nameB, SameReason(a, b), nameA == nameB)
 		}
 	}
+}
 
-	otherText := errclass.New(core.Denied, errors.New("another text"), "log in")
-	wantSame(t, "SameReason of errors that differ only in their text", SameReason(reasons["the class Denied, with advice"], otherText), true)
+// SameReason decides whether a wait has a new reason to report. An error that differs from the last one only in its
+// text is no new reason.
+func TestSameReasonIgnoresTheText(t *testing.T) {
+	const advice = "log in"
+	a := errclass.New(core.Denied, errors.New("one text"), advice)
+	b := errclass.New(core.Denied, errors.New("another text"), advice)
+	wantSame(t, "SameReason", SameReason(a, b), true)
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
-// A stubProvider has nothing but its identity.
+// A stubProvider is a placeholder for the provider that NewRef needs. Its methods are never called.
 type stubProvider struct{ core.LockProvider }
 
 // refSurvivesGC runs the garbage collector, and reports whether the Ref of e is left.
@@ -23,8 +23,9 @@ func refSurvivesGC(e *Engine) bool {
 // newRefWithoutClose returns the Ref of e, for a provider that has nothing to close when the Ref is collected.
 func (e *Engine) newRefWithoutClose() *Ref { return e.NewRef(stubProvider{}, nil) }
 
-// A provider is closed when its Ref is garbage-collected. Every kind of lock must keep the Ref alive, because the
-// program can still acquire it. A handle must not, because a database driver may keep one long after its release.
+// A provider that the program has dropped is closed by the garbage collector, which notices that by a small object, the Ref.
+// Every kind of lock must keep the Ref alive, because the program can still acquire that lock. A handle must not,
+// because a database driver may keep one long after its release.
 func TestALockKeepsItsProviderButAHoldDoesNot(t *testing.T) {
 	const (
 		permits        = 1
@@ -60,8 +61,8 @@ func TestALockKeepsItsProviderButAHoldDoesNot(t *testing.T) {
 	}
 }
 
-// When a provider's Ref is garbage-collected, the function that was passed to NewRef closes the provider. It is not
-// called if the program has closed the provider itself.
+// The garbage collector closes a provider that the program has dropped: when the result of NewRef becomes unreachable,
+// the function that was passed to NewRef is called. That must not happen if the program has closed the provider itself.
 func TestTheCollectorClosesOnlyAProviderThatIsOpen(t *testing.T) {
 	// The program closes one provider, and then drops it.
 	var closedAgain atomic.Bool
@@ -108,8 +109,9 @@ func TestADroppedProviderServesItsLastHold(t *testing.T) {
 	})
 }
 
-// Providers make their locks through a Ref, and such a lock keeps a second copy of its settings for its handles.
-// core.WithTerms must reach that copy too: a lock with MaxHold is lost after that time.
+// A lock with MaxHold is lost after that time. Real providers make their locks through a Ref (the object by which the garbage
+// collector notices a dropped provider), and such a lock keeps a second copy of its settings for its handles.
+// core.WithTerms must change that copy too.
 func TestTermsApplyToTheLockOfARef(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const maxHold = time.Minute
