@@ -213,3 +213,23 @@ func TestEndThatCannotBeRecordedIsReported(t *testing.T) {
 		expectError(t, notRecorded.Err, fs.ErrPermission)
 	})
 }
+
+// A host whose clock is a week ahead has blocked the job. The next host may not write the run record, so the status
+// cannot show that its start was refused. The observer gets the cause in the event not_recorded.
+func TestRefusalThatCannotBeRecordedIsReported(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		weekAhead := core.JobOptions{Now: func() time.Time { return time.Now().AddDate(0, 0, 7) }}
+		expectNilError(t, f.dailyJobOn("a", weekAhead).Run(t.Context(), succeed))
+		f.expectNewEvents("started succeeded")
+
+		f.fault = func(_ context.Context, m memory.Message) error {
+			if writesRunRecord(m) {
+				return fs.ErrPermission
+			}
+			return nil
+		}
+		expectError(t, f.dailyJobOn("b", core.JobOptions{}).Run(t.Context(), panicIfCalled), core.ErrFutureSlot)
+		notRecorded := f.expectNewEvents("not_recorded skipped")[0]
+		expectError(t, notRecorded.Err, fs.ErrPermission)
+	})
+}

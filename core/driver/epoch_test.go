@@ -295,3 +295,26 @@ func TestAnExportedHoldEndsWithItsEpoch(t *testing.T) {
 		wantError(t, "an import after the failover", err, errImportEpoch)
 	})
 }
+
+// Each failover pauses grants anew. TryAcquire gives up after two pauses, but Acquire waits for as long as the
+// failovers go on. Here that is five pauses, and the observer hears of one interruption, the pause itself.
+func TestAnAcquireOutlastsFailoversThatFollowEachOther(t *testing.T) {
+	const (
+		interval  = testPause / 2
+		failovers = 10
+	)
+	synctest.Test(t, func(t *testing.T) {
+		p := newlyPromotedPrimary()
+		for i := 1; i <= failovers; i++ {
+			time.AfterFunc(time.Duration(i)*interval, func() { p.failOverTo(fmt.Sprint("server ", i)) })
+		}
+		start := time.Now()
+		holdUntilCleanup(t, p.lock(p.open(t), "x"))
+
+		const lastPauseEnds = failovers*interval + testPause
+		if took := time.Since(start); took < lastPauseEnds {
+			t.Errorf("the lock was granted after %v, want at least %v", took, lastPauseEnds)
+		}
+		wantSame(t, "events", fmt.Sprint(p.events), fmt.Sprint([]core.EventType{core.EventDegraded, core.EventRecovered}))
+	})
+}
