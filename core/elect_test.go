@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -40,21 +41,16 @@ func TestElectReturnsWithFn(t *testing.T) {
 func TestElectCampaignsAgainAfterALoss(t *testing.T) {
 	const wantTerms = 3
 	synctest.Test(t, func(t *testing.T) {
-		server := memory.NewServer()
-		p, rival := open(t, &memory.Options{Server: server}), open(t, &memory.Options{Server: server})
-		var terms, runningCalls atomic.Int64
-		var lastToken uint64
+		p := open(t, nil)
+		var running atomic.Bool
+		var tokens []uint64 // of each term
 		err := core.Elect(t.Context(), p.NewLock("leader"), func(ctx context.Context) error {
-			if runningCalls.Add(1) != 1 {
+			if running.Swap(true) {
 				t.Error("two calls of fn overlap")
 			}
-			defer runningCalls.Add(-1)
-			token := core.Leading(ctx).Token()
-			if token <= lastToken {
-				t.Errorf("a term has the token %d, want more than the last one, %d", token, lastToken)
-			}
-			lastToken = token
-			if terms.Add(1) == wantTerms {
+			defer running.Store(false)
+			tokens = append(tokens, core.Leading(ctx).Token())
+			if len(tokens) == wantTerms {
 				return nil
 			}
 
@@ -63,17 +59,48 @@ func TestElectCampaignsAgainAfterALoss(t *testing.T) {
 			if !errors.Is(context.Cause(ctx), core.ErrLost) {
 				t.Errorf("fn's context ended with %v, want ErrLost", context.Cause(ctx))
 			}
-			// While fn cleans up, another process may lead, but this process may not.
+			time.Sleep(time.Minute) // A slow clean-up, during which the next term must not begin.
+			return errors.New("an error that Elect must drop")
+		})
+		if err != nil || len(tokens) != wantTerms {
+			t.Errorf("Elect returned %v after %d terms, want nil after %d", err, len(tokens), wantTerms)
+		}
+		var previous uint64
+		for _, token := range tokens {
+			if token <= previous {
+				t.Errorf("the terms have the tokens %v, want them positive and increasing", tokens)
+			}
+			previous = token
+		}
+	})
+}
+
+// While the function of a leader cleans up after a loss, Elect leaves the lock free for other processes. It campaigns
+// again when the function has returned.
+func TestElectLetsARivalLeadDuringItsCleanUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := memory.NewServer()
+		p := open(t, &memory.Options{Server: server})
+		rival := open(t, &memory.Options{Server: server})
+		calls := 0
+		err := core.Elect(t.Context(), p.NewLock("leader"), func(ctx context.Context) error {
+			calls++
+			if calls > 1 {
+				return nil
+			}
+			lose(t, p, "leader")
+			<-ctx.Done()
+
 			h, err := rival.NewLock("leader").TryAcquire(t.Context())
 			if err != nil {
 				t.Errorf("the lock that was lost is not free: %v", err)
 				return nil
 			}
-			time.Sleep(time.Minute)
-			return errors.Join(h.Release(t.Context()), errors.New("dropped: the term is over"))
+			time.Sleep(time.Minute) // The rival leads, and the clean-up goes on.
+			return h.Release(t.Context())
 		})
-		if err != nil || terms.Load() != wantTerms {
-			t.Errorf("Elect returned %v after %d terms, want nil after %d", err, terms.Load(), wantTerms)
+		if err != nil || calls != 2 {
+			t.Errorf("Elect returned %v after %d calls of fn, want nil after 2: before and after the rival", err, calls)
 		}
 	})
 }
@@ -102,51 +129,49 @@ func TestElectCampaignsAgainWhenTheReleaseFindsTheLoss(t *testing.T) {
 	})
 }
 
-// Three processes compete for an hour. Each leader works for one term, resigns and campaigns again. There are never two
-// leaders, and never a gap between two terms.
+// Three processes compete for an hour. Each leader works for one term of a minute, resigns and campaigns again. There
+// are never two leaders. Sixty terms fit into the hour only if there is no gap between them.
 func TestElectHasOneLeader(t *testing.T) {
 	const (
 		candidates = 3
 		lease      = 10 * time.Second
 		term       = time.Minute // longer than the lease, so each leader must renew
 		wantTerms  = 60
+		deadline   = wantTerms*term + term/2 // in the middle of a term, so that it does not race with the end of one
 	)
 	synctest.Test(t, func(t *testing.T) {
+		var leaders, wholeTerms atomic.Int64
+		leadForOneTerm := func(ctx context.Context) error {
+			if leaders.Add(1) != 1 {
+				t.Error("there are two leaders at a time")
+			}
+			defer leaders.Add(-1)
+			select {
+			case <-time.After(term):
+				wholeTerms.Add(1)
+			case <-ctx.Done():
+			}
+			return nil
+		}
+
 		server := memory.NewServer()
-		// The deadline is in the middle of a term, so that it does not race with the end of one. Only whole terms count.
-		ctx, cancel := context.WithTimeout(t.Context(), wantTerms*term+term/2)
+		ctx, cancel := context.WithTimeout(t.Context(), deadline)
 		defer cancel()
-		var leaders, terms atomic.Int64
-		results := make(chan error)
+		var processes sync.WaitGroup
 		for range candidates {
 			l := open(t, &memory.Options{Server: server, Lease: lease}).NewLock("leader")
-			go func() {
-				for {
-					err := core.Elect(ctx, l, func(ctx context.Context) error {
-						if leaders.Add(1) != 1 {
-							t.Error("there are two leaders at a time")
-						}
-						defer leaders.Add(-1)
-						select {
-						case <-time.After(term):
-							terms.Add(1)
-						case <-ctx.Done():
-						}
-						return nil
-					})
-					if err != nil || ctx.Err() != nil {
-						results <- err
-						return
-					}
+			processes.Go(func() {
+				var err error
+				for err == nil && ctx.Err() == nil {
+					err = core.Elect(ctx, l, leadForOneTerm)
 				}
-			}()
+				if err != nil && !errors.Is(err, context.DeadlineExceeded) {
+					t.Errorf("Elect returned %v, want nil or DeadlineExceeded", err)
+				}
+			})
 		}
-		for range candidates {
-			if err := <-results; err != nil && !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("Elect returned %v, want nil or DeadlineExceeded", err)
-			}
-		}
-		if n := terms.Load(); n != wantTerms {
+		processes.Wait()
+		if n := wholeTerms.Load(); n != wantTerms {
 			t.Errorf("there were %d whole terms, want %d", n, wantTerms)
 		}
 	})
@@ -236,11 +261,12 @@ func TestElectReturnsOnPermanentError(t *testing.T) {
 // between its attempts double up to a limit, and jitter shortens each by up to a quarter.
 func TestElectWaitsForTheBackend(t *testing.T) {
 	const outage = 30 * time.Second
-	const firstPause, maxPause = 100 * time.Millisecond, 5 * time.Second // as documented at Elect
+	const firstPause = 100 * time.Millisecond // as documented at Elect
+	const maxPause = 5 * time.Second          // likewise
 	synctest.Test(t, func(t *testing.T) {
 		var attempts []time.Duration // the time of each since the start
 		start := time.Now()
-		l := failFastLock{Lock: open(t, nil).NewLock("leader"), why: func() error {
+		l := failFastLock{Lock: open(t, nil).NewLock("leader"), outage: func() error {
 			attempts = append(attempts, time.Since(start))
 			if time.Since(start) < outage {
 				return fmt.Errorf("%w: connection refused", core.ErrUnavailable)
@@ -252,17 +278,21 @@ func TestElectWaitsForTheBackend(t *testing.T) {
 			t.Fatalf("Elect returned %v, want nil", err)
 		}
 
-		// Six pauses grow from 0.1 to 3.2 s, and add up to 6.3 s. The rest of the outage takes five pauses of
-		// maxPause, or seven with the most jitter. One attempt comes before the first pause.
-		const minAttempts, maxAttempts = 1 + 6 + 5, 1 + 6 + 7
+		// There is one attempt at the start, and one after each pause until the 30 s of the outage are over.
+		const (
+			growingPauses = 6                     // 0.1 + 0.2 + 0.4 + 0.8 + 1.6 + 3.2 = 6.3 s
+			minAttempts   = 1 + growingPauses + 5 // without jitter: 6.3 s + 5 * maxPause = 31.3 s
+			maxAttempts   = 1 + growingPauses + 7 // with the most jitter: (6.3 s + 7 * maxPause) * 3/4 = 31 s
+		)
 		if n := len(attempts); n < minAttempts || n > maxAttempts {
 			t.Errorf("there were %d attempts, want %d to %d: %v", n, minAttempts, maxAttempts, attempts)
 		}
+		most := firstPause
 		for i := 1; i < len(attempts); i++ {
-			most := min(firstPause<<(i-1), maxPause)
 			if pause := attempts[i] - attempts[i-1]; pause > most || pause < most*3/4 {
 				t.Errorf("the pause %d is %v, want %v less up to a quarter", i, pause, most)
 			}
+			most = min(2*most, maxPause)
 		}
 	})
 }
@@ -270,11 +300,11 @@ func TestElectWaitsForTheBackend(t *testing.T) {
 // A failFastLock returns an outage instead of waiting for its backend, as a wrapper may do.
 type failFastLock struct {
 	core.Lock
-	why func() error
+	outage func() error // is called for each Acquire, and returns nil if the backend works
 }
 
 func (l failFastLock) Acquire(ctx context.Context) (core.Handle, error) {
-	if err := l.why(); err != nil {
+	if err := l.outage(); err != nil {
 		return nil, err
 	}
 	return l.Lock.Acquire(ctx)

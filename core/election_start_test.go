@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/distlock/distlock-go/core"
@@ -38,14 +39,15 @@ func TestElectionCampaignsAlthoughItsFirstReadFails(t *testing.T) {
 // lock has working settings, so it retries until the permission is back. That holds even if it lost the lock before it
 // could lead.
 func TestElectionWaitsOutAMistakeAfterAnEarlyLoss(t *testing.T) {
-	inFleet(t, func(t *testing.T, f *fleet) {
-		operator := f.host("operator")
+	synctest.Test(t, func(t *testing.T) {
+		server := memory.NewServer()
+		operator := open(t, &memory.Options{Server: server})
 		repaired := time.Now().Add(10 * time.Second)
 		var broken atomic.Bool
-		f.fault = func(_ context.Context, m memory.Message) error {
+		loseThenDeny := func(_ context.Context, m memory.Message) error {
 			// The candidate has the lock, and is about to write its description, when an operator breaks the lock.
 			if m.Op == memory.OpWriteWord && !broken.Swap(true) {
-				lose(t, operator, "a")
+				lose(t, operator, "leader")
 			}
 			// From then until the repair, the backend refuses each acquire.
 			acquires := m.Op == memory.OpWait || m.Op == memory.OpClaim
@@ -54,7 +56,9 @@ func TestElectionWaitsOutAMistakeAfterAnEarlyLoss(t *testing.T) {
 			}
 			return nil
 		}
-		expectNilError(t, core.NewElection(f.host("a").NewLock("a"), "me").Run(t.Context(), succeed))
+		candidate := open(t, &memory.Options{Server: server, Fault: loseThenDeny, Observer: core.ObserverFunc(ignoreEvents)})
+
+		expectNilError(t, core.NewElection(candidate.NewLock("leader"), "me").Run(t.Context(), succeed))
 		if time.Now().Before(repaired) {
 			t.Errorf("Run has returned at %v, want after the repair at %v", time.Now(), repaired)
 		}

@@ -12,68 +12,104 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
+// An electionCandidate is one process in the election on the lock "leader". Its description is its address.
+type electionCandidate struct {
+	*core.Election
+	t        *testing.T
+	provider *memory.Provider
+	address  string
+}
+
+// twoElectionCandidates returns the processes "a:80" and "b:80" on one server. Neither campaigns yet.
+func twoElectionCandidates(t *testing.T) (a, b *electionCandidate) {
+	server := memory.NewServer()
+	at := func(address string) *electionCandidate {
+		p := open(t, &memory.Options{Server: server})
+		return &electionCandidate{Election: core.NewElection(p.NewLock("leader"), address), t: t, provider: p, address: address}
+	}
+	return at("a:80"), at("b:80")
+}
+
+// campaign calls Run in the background, and returns when the candidate leads or waits. resign makes the leader's
+// function return, and requires that Run then returns nil.
+func (c *electionCandidate) campaign() (resign func()) {
+	resigned := make(chan struct{})
+	result := make(chan error, 1)
+	go func() {
+		result <- c.Run(c.t.Context(), func(ctx context.Context) error {
+			select {
+			case <-resigned:
+				return nil
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		})
+	}()
+	synctest.Wait()
+	return func() {
+		c.t.Helper()
+		close(resigned)
+		expectNilError(c.t, <-result)
+	}
+}
+
+// expectElected requires that Leader returns the address want to all candidates, with a token, and that Leading returns
+// a handle only to that leader. If want is empty, nobody may lead.
+func expectElected(t *testing.T, want string, candidates ...*electionCandidate) {
+	t.Helper()
+	synctest.Wait()
+	for _, c := range candidates {
+		value, err := c.Leader(t.Context())
+		if err != nil || value.Text != want {
+			t.Errorf("%s: Leader returned %+v, %v; want %q", c.address, value, err, want)
+		}
+		if hasToken := value.Token != 0; hasToken != (want != "") {
+			t.Errorf("%s: the leader %q has the token %d, want 0 only for nobody", c.address, want, value.Token)
+		}
+		if leads := c.Leading() != nil; leads != (c.address == want) {
+			t.Errorf("%s: Leading returned a handle: %t, while the leader is %q", c.address, leads, want)
+		}
+	}
+}
+
 // Leader tells every process the description of the present leader, and Leading tells a process whether it leads
-// itself. The test follows two candidates through a loss and two resignations.
+// itself. Both follow when a leader resigns.
 func TestElectionReportsTheLeader(t *testing.T) {
+	const nobody = ""
 	synctest.Test(t, func(t *testing.T) {
-		server := memory.NewServer()
-		p, q := open(t, &memory.Options{Server: server}), open(t, &memory.Options{Server: server})
-		a, b := core.NewElection(p.NewLock("leader"), "a:80"), core.NewElection(q.NewLock("leader"), "b:80")
-		const nobody = ""
-		// assertLeader requires that both candidates name that leader, and that only the leader has a handle.
-		assertLeader := func(want string) {
-			t.Helper()
-			for address, e := range map[string]*core.Election{"a:80": a, "b:80": b} {
-				value, err := e.Leader(t.Context())
-				if err != nil || value.Text != want {
-					t.Errorf("%s: Leader returned %+v, %v; want %q", address, value, err, want)
-				}
-				if hasToken := value.Token != 0; hasToken != (want != nobody) {
-					t.Errorf("%s: the leader %q has the token %d, want 0 only for nobody", address, want, value.Token)
-				}
-				if leads := e.Leading() != nil; leads != (address == want) {
-					t.Errorf("%s: Leading returned a handle: %t, while the leader is %q", address, leads, want)
-				}
-			}
-		}
-		assertLeader(nobody)
+		a, b := twoElectionCandidates(t)
+		expectElected(t, nobody, a, b)
 
-		// a campaigns first, and leads.
-		results, resign := make(chan error, 2), make(chan struct{})
-		for _, e := range []*core.Election{a, b} {
-			go func() {
-				results <- e.Run(t.Context(), func(ctx context.Context) error {
-					select {
-					case <-resign:
-						return nil
-					case <-ctx.Done():
-						return ctx.Err()
-					}
-				})
-			}()
-			synctest.Wait()
-		}
-		assertLeader("a:80")
+		resignA := a.campaign() // a is first, and leads.
+		resignB := b.campaign()
+		expectElected(t, a.address, a, b)
 
-		// a loses the lock, and b takes over.
-		lose(t, p, "leader")
-		synctest.Wait()
-		assertLeader("b:80")
+		resignA()
+		expectElected(t, b.address, a, b)
 
-		// b resigns, and a takes over.
+		resignB()
+		expectElected(t, nobody, a, b)
+	})
+}
+
+// When a leader loses its lock, Leader and Leading report its successor. The former leader stays a candidate, and is
+// reported again when the successor resigns.
+func TestElectionReportsTheLeaderAfterALoss(t *testing.T) {
+	const nobody = ""
+	synctest.Test(t, func(t *testing.T) {
+		a, b := twoElectionCandidates(t)
+		resignA := a.campaign() // a is first, and leads.
+		resignB := b.campaign()
+
+		lose(t, a.provider, "leader")
+		expectElected(t, b.address, a, b)
+
 		time.Sleep(time.Second) // a campaigns again after a short pause.
-		resign <- struct{}{}
-		synctest.Wait()
-		assertLeader("a:80")
+		resignB()
+		expectElected(t, a.address, a, b)
 
-		// a resigns too, so both calls of Run have returned.
-		resign <- struct{}{}
-		for range 2 {
-			if err := <-results; err != nil {
-				t.Errorf("Run returned %v, want nil", err)
-			}
-		}
-		assertLeader(nobody)
+		resignA()
+		expectElected(t, nobody, a, b)
 	})
 }
 
@@ -81,6 +117,7 @@ func TestElectionReportsTheLeader(t *testing.T) {
 // no value, if the value is used for something else, or if the description does not fit. A leader without a description
 // needs no value.
 func TestElectionRejectsUnsuitableLocks(t *testing.T) {
+	tooLong := strings.Repeat("x", core.MaxValue) // The stored value is a short prefix and the description.
 	p := open(t, nil)
 	// Once keeps its own record in the value of the lock "report".
 	err := core.Once(t.Context(), p.NewLock("report"), midnight, func(context.Context) error { return nil })
@@ -94,7 +131,7 @@ func TestElectionRejectsUnsuitableLocks(t *testing.T) {
 	}{
 		"the value is in use":           {lock: p.NewLock("report"), description: "a:80", want: core.ErrInvalid},
 		"a semaphore has no value":      {lock: p.NewSemaphore("a", 1), description: "a:80", want: errors.ErrUnsupported},
-		"too long":                      {lock: p.NewLock("a"), description: strings.Repeat("x", core.MaxValue), want: core.ErrInvalid}, // no room for the prefix that marks it
+		"too long":                      {lock: p.NewLock("a"), description: tooLong, want: core.ErrInvalid},
 		"no description needs no value": {lock: p.NewSemaphore("a", 1), description: "", want: nil},
 	} {
 		ran := false
@@ -111,6 +148,7 @@ func TestElectionRejectsUnsuitableLocks(t *testing.T) {
 // Run rejects an unsuitable lock or description before it waits for the lock. So a standby fails at start-up, and not
 // when it has to take over.
 func TestElectionRefusesBeforeItCampaigns(t *testing.T) {
+	tooLong := strings.Repeat("x", core.MaxValue) // The stored value is a short prefix and the description.
 	synctest.Test(t, func(t *testing.T) {
 		p := open(t, nil)
 		// An election stores the description in the value of its lock. Once keeps its own record in that of "report".
@@ -124,7 +162,7 @@ func TestElectionRefusesBeforeItCampaigns(t *testing.T) {
 		}{
 			"the value is in use":      {lock: p.NewLock("report"), description: "a:80", want: core.ErrInvalid},
 			"a semaphore has no value": {lock: p.NewSemaphore("a", 1), description: "a:80", want: errors.ErrUnsupported},
-			"too long":                 {lock: p.NewLock("a"), description: strings.Repeat("x", core.MaxValue), want: core.ErrInvalid}, // no room for the prefix that marks it
+			"too long":                 {lock: p.NewLock("a"), description: tooLong, want: core.ErrInvalid},
 			"not UTF-8":                {lock: p.NewLock("b"), description: "\xff", want: core.ErrInvalid},
 		} {
 			h, err := test.lock.Acquire(t.Context()) // Another process leads.

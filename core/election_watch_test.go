@@ -58,39 +58,45 @@ func TestWatchYieldsEachTerm(t *testing.T) {
 	})
 }
 
-// Watch yields no error for an outage, nor for a permission that is refused after its first answer. It yields the
-// leader once the failure is over, and ends with its context.
-func TestWatchOutlastsFailuresAndEndsWithItsContext(t *testing.T) {
+// Watch yields no error for an outage, even if the backend is down from the start. It yields the leader once the outage
+// is over, and ends with its context.
+func TestWatchOutlastsAnOutage(t *testing.T) {
 	const interval = time.Second
 	const manyReads = 30 * interval
-	t.Run("an outage from the start", func(t *testing.T) {
-		testUnobserved(t, func(t *testing.T, u *unobserved) {
-			other := open(t, &memory.Options{Server: u.server}) // a process whose requests never fail
-			go core.NewElection(other.NewLock("a"), "host").Run(t.Context(), workUntilContextEnds)
-			u.fail(errNetwork)
-			stop := startWatch(t, u.NewLock("a"), interval)
-			time.Sleep(manyReads)
-			u.repair()
-			time.Sleep(manyReads)
-			if got, want := stop(), []string{"host"}; !slices.Equal(got, want) {
-				t.Errorf("Watch has yielded %q, want %q", got, want)
-			}
-		})
+	testUnobserved(t, func(t *testing.T, watcher *unobserved) {
+		leader := open(t, &memory.Options{Server: watcher.server}) // a process whose requests never fail
+		go core.NewElection(leader.NewLock("a"), "host").Run(t.Context(), workUntilContextEnds)
+
+		watcher.fail(errNetwork)
+		stop := startWatch(t, watcher.NewLock("a"), interval)
+		time.Sleep(manyReads)
+		watcher.repair()
+		time.Sleep(manyReads)
+		if got, want := stop(), []string{"host"}; !slices.Equal(got, want) {
+			t.Errorf("Watch has yielded %q, want %q", got, want)
+		}
 	})
-	t.Run("a refusal after the first answer", func(t *testing.T) {
-		testUnobserved(t, func(t *testing.T, u *unobserved) {
-			stop := startWatch(t, u.NewLock("a"), interval)
-			synctest.Wait() // The first answer is "", because nobody leads.
-			u.fail(fs.ErrPermission)
-			other := open(t, &memory.Options{Server: u.server}) // a process whose requests never fail
-			go core.NewElection(other.NewLock("a"), "host").Run(t.Context(), workUntilContextEnds)
-			time.Sleep(manyReads)
-			u.repair()
-			time.Sleep(manyReads)
-			if got, want := stop(), []string{"", "host"}; !slices.Equal(got, want) {
-				t.Errorf("Watch has yielded %q, want %q", got, want)
-			}
-		})
+}
+
+// Once Watch has had an answer, its settings are known to work. So it yields no error for a permission that is refused
+// later. It yields the new leader when the permission is back, and ends with its context.
+func TestWatchOutlastsARefusalAfterItsFirstAnswer(t *testing.T) {
+	const interval = time.Second
+	const manyReads = 30 * interval
+	const nobody = ""
+	testUnobserved(t, func(t *testing.T, watcher *unobserved) {
+		stop := startWatch(t, watcher.NewLock("a"), interval)
+		synctest.Wait() // The first answer is that nobody leads.
+
+		watcher.fail(fs.ErrPermission)
+		leader := open(t, &memory.Options{Server: watcher.server}) // a process whose requests never fail
+		go core.NewElection(leader.NewLock("a"), "host").Run(t.Context(), workUntilContextEnds)
+		time.Sleep(manyReads)
+		watcher.repair()
+		time.Sleep(manyReads)
+		if got, want := stop(), []string{nobody, "host"}; !slices.Equal(got, want) {
+			t.Errorf("Watch has yielded %q, want %q", got, want)
+		}
 	})
 }
 
@@ -116,15 +122,16 @@ func TestWatchEndsWithAnErrorThatNeverPasses(t *testing.T) {
 
 // During an outage Watch yields nothing. Without an observer, it logs one line for a read that has timed out.
 func TestWatchLogsALongOutage(t *testing.T) {
-	const readTimeout = 30 * time.Second // after which Watch gives up one read
+	const readTimeout = 30 * time.Second // watchTimeout in election_watch.go, after which Watch gives up one read
 	const defaultInterval = 0
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
+		// The test uses u only to read the default log.
 		down := newMemory(t, func(context.Context, memory.Message) error { return errors.New("the network is down") })
 		ctx, cancel := context.WithTimeout(t.Context(), readTimeout*3/2) // Exactly one read times out.
 		defer cancel()
 		for leader, err := range core.NewElection(down.NewLock("a"), "").Watch(ctx, defaultInterval) {
 			t.Errorf("Watch has yielded %v, %v; want nothing", leader, err)
 		}
-		u.expectAfter(0, "the leader cannot be read")
+		u.expectLogged("the leader cannot be read")
 	})
 }
