@@ -20,12 +20,13 @@ import (
 // AcquireAll takes its locks in order of name and then of kind, whatever the order of its arguments, so that two
 // callers cannot deadlock. It returns one handle, which releases each of them once.
 func TestAcquireAllAcquiresInOrder(t *testing.T) {
+	const permits = 2
 	p := open(t, nil)
 	calls := &callLog{} // gets "+a" for an acquire of a, and "-a" for a release
 	logged := func(as string, l core.Lock) core.Lock { return loggedLock{Lock: l, callLog: calls, as: as} }
 	locks := []core.Lock{
 		logged("c", p.NewLock("c")),
-		logged("b/semaphore", p.NewSemaphore("b", 2)),
+		logged("b/semaphore", p.NewSemaphore("b", permits)),
 		logged("a", p.NewLock("a")),
 		logged("b/rwlock", core.Reader(p.NewRWLock("b"))),
 		logged("b/lock", p.NewLock("b")),
@@ -38,18 +39,23 @@ func TestAcquireAllAcquiresInOrder(t *testing.T) {
 	if !slices.Equal(locks, given) {
 		t.Error("AcquireAll has changed its argument")
 	}
+	wantAcquires := []string{"+a", "+b/lock", "+b/rwlock", "+b/semaphore", "+c"}
+	if !slices.Equal(calls.lines, wantAcquires) {
+		t.Errorf("AcquireAll made the calls %q, want %q", calls.lines, wantAcquires)
+	}
 
 	// The second Release does nothing.
+	calls.lines = nil
 	if err := h.Release(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if err := h.Release(t.Context()); err != nil {
 		t.Errorf("the second Release returned %v", err)
 	}
-	slices.Sort(calls.lines[len(locks):]) // They are released concurrently.
-	want := "+a +b/lock +b/rwlock +b/semaphore +c -a -b/lock -b/rwlock -b/semaphore -c"
-	if got := strings.Join(calls.lines, " "); got != want {
-		t.Errorf("got  %s\nwant %s", got, want)
+	slices.Sort(calls.lines) // The releases are concurrent, so they have no order.
+	wantReleases := []string{"-a", "-b/lock", "-b/rwlock", "-b/semaphore", "-c"}
+	if !slices.Equal(calls.lines, wantReleases) {
+		t.Errorf("Release made the calls %q, want %q", calls.lines, wantReleases)
 	}
 	if !errors.Is(h.Err(), core.ErrReleased) {
 		t.Errorf("Err is %v, want ErrReleased", h.Err())
@@ -60,7 +66,14 @@ func TestAcquireAllAcquiresInOrder(t *testing.T) {
 // name of the whole joins their names.
 func TestAcquireAllListsItsMembers(t *testing.T) {
 	p := open(t, nil)
-	h, err := core.AcquireAll(t.Context(), p.NewLock("c"), p.NewSemaphore("b", 2), p.NewLock("a"), core.Reader(p.NewRWLock("b")), p.NewLock("b"))
+	h, err := core.AcquireAll(t.Context(),
+		p.NewLock("c"),
+		p.NewLock("a"),
+		// Locks of three kinds share the name b, so the name of the whole has b three times.
+		p.NewSemaphore("b", 2),
+		core.Reader(p.NewRWLock("b")),
+		p.NewLock("b"),
+	)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,7 +96,7 @@ func TestAcquireAllListsItsMembers(t *testing.T) {
 }
 
 // If one lock is held elsewhere, AcquireAll and TryAcquireAll release the locks that they have got, and do not try the
-// later ones.
+// later ones. They go in order of name, so they get a and b, fail at c, and never try d.
 func TestAcquireAllReleasesOnFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := open(t, nil)
@@ -102,10 +115,10 @@ func TestAcquireAllReleasesOnFailure(t *testing.T) {
 			if h != nil || !errors.Is(err, core.ErrNotAcquired) {
 				t.Errorf("%s returned %v, %v; want ErrNotAcquired", name, h, err)
 			}
-			const acquires = 3                                         // of a, b and c
-			slices.Sort(calls.lines[min(acquires, len(calls.lines)):]) // The releases are concurrent.
-			if got, want := strings.Join(calls.lines, " "), "+a +b no c -a -b"; got != want {
-				t.Errorf("%s made the calls %q, want %q", name, got, want)
+			// The releases are concurrent, so either may come first.
+			want := []string{"+a, +b, no c, -a, -b", "+a, +b, no c, -b, -a"}
+			if got := strings.Join(calls.lines, ", "); !slices.Contains(want, got) {
+				t.Errorf("%s made the calls %q, want one of %q", name, got, want)
 			}
 		}
 	})
@@ -144,53 +157,47 @@ func TestAcquireAllStopsWaitingWhenAMemberIsLost(t *testing.T) {
 	})
 }
 
-// A caller that wants two permits has got one, and waits for the other. An operator breaks the permit that it has, and
-// a rival gets that permit. The wait ends with the loss, and does not last until the deadline.
+// Permits collects several permits of a semaphore, one Acquire at a time. If a permit that it has is lost while it waits
+// for the next, the wait ends with ErrLost, and does not last until the deadline.
 func TestPermitsStopWaitingWhenAPermitIsLost(t *testing.T) {
+	const permits = 2
 	synctest.Test(t, func(t *testing.T) {
 		p := open(t, nil)
-		s := p.NewSemaphore("a", 2)
-		holdUntilTestEnds(t, s) // Somebody else has one of the two permits.
+		s := p.NewSemaphore("a", permits)
+		holdUntilTestEnds(t, s) // Somebody else has one permit, so the caller gets the other and then waits.
 
-		// Permits acquires one permit at a time. The rival queues between the caller's two acquires, so the broken permit
-		// goes to the rival. Otherwise it would go to the caller, and end the wait anyway.
-		rival := func() {
-			go func() {
-				if h, err := s.Acquire(t.Context()); err == nil {
-					core.Keep(h)
-				}
-			}()
-			synctest.Wait()
-		}
-
-		// The operator acts while the caller waits.
-		time.AfterFunc(time.Second, func() {
-			all, err := p.Inspect(t.Context(), "a")
-			if err != nil || len(all) != 1 || len(all[0].Holders) != 2 {
-				t.Errorf("Inspect returned %+v, %v; want one semaphore with two holders", all, err)
-				return
-			}
-			// The caller's permit is the later one, so it has the greater token.
-			last := slices.MaxFunc(all[0].Holders, func(a, b core.Holder) int { return cmp.Compare(a.Token, b.Token) })
-			if n, err := p.BreakHolds(t.Context(), core.KindSemaphore, "a", last); n != 1 || err != nil {
-				t.Errorf("BreakHolds returned %d, %v; want 1, nil", n, err)
-			}
-		})
+		// An operator breaks the caller's permit during that wait. A rival is first in the queue, and gets the permit.
+		// Without a rival the permit would go back to the caller, and end the wait anyway.
+		withRival := &contestedSemaphore{Semaphore: s, t: t}
+		time.AfterFunc(time.Second, func() { breakNewerOfTwoPermits(t, p, "a") })
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		contested := &contestedSemaphore{Semaphore: s, rival: rival} // It calls rival before its second Acquire.
-		h, err := core.Permits(contested, 2).Acquire(ctx)
+		h, err := core.Permits(withRival, permits).Acquire(ctx)
 		if h != nil || ctx.Err() != nil || !errors.Is(err, core.ErrLost) {
 			t.Errorf("Acquire returned %v, %v; want ErrLost before the deadline", h, err)
 		}
 	})
 }
 
-// A contestedSemaphore calls rival between its first and its second Acquire.
+// breakNewerOfTwoPermits requires that the semaphore has two holders, and breaks the permit that was granted last.
+func breakNewerOfTwoPermits(t *testing.T, p *memory.Provider, name string) {
+	t.Helper()
+	all, err := p.Inspect(t.Context(), name)
+	if err != nil || len(all) != 1 || len(all[0].Holders) != 2 {
+		t.Errorf("Inspect returned %+v, %v; want one semaphore with two holders", all, err)
+		return
+	}
+	newer := slices.MaxFunc(all[0].Holders, func(a, b core.Holder) int { return cmp.Compare(a.Token, b.Token) })
+	if n, err := p.BreakHolds(t.Context(), core.KindSemaphore, name, newer); n != 1 || err != nil {
+		t.Errorf("BreakHolds returned %d, %v; want 1, nil", n, err)
+	}
+}
+
+// A contestedSemaphore lets a rival join the queue just before its second Acquire. The rival keeps the permit that it gets.
 type contestedSemaphore struct {
 	core.Semaphore
-	rival func()
+	t     *testing.T
 	asked atomic.Int32
 }
 
@@ -199,7 +206,12 @@ func (s *contestedSemaphore) Gate() core.Lock { return s.Semaphore.(core.Gated).
 func (s *contestedSemaphore) Acquire(ctx context.Context) (core.Handle, error) {
 	if s.asked.Add(1) == 2 {
 		synctest.Wait()
-		s.rival()
+		go func() {
+			if h, err := s.Semaphore.Acquire(s.t.Context()); err == nil {
+				core.Keep(h)
+			}
+		}()
+		synctest.Wait() // The rival is in the queue.
 	}
 	return s.Semaphore.Acquire(ctx)
 }
@@ -208,7 +220,7 @@ func (s *contestedSemaphore) Acquire(ctx context.Context) (core.Handle, error) {
 // takes a whole release timeout. They run concurrently, so the caller waits for one timeout and not for three.
 func TestAcquireAllReleasesConcurrently(t *testing.T) {
 	const deadline = time.Second
-	const releaseTimeout = 5 * time.Second // after which a slowReleaseLock gives up, as a provider does by default
+	const wantTook = deadline + slowReleaseTimeout // the wait for z, and one round of releases
 	synctest.Test(t, func(t *testing.T) {
 		p := open(t, nil)
 		holdUntilTestEnds(t, p.NewLock("z"))
@@ -216,8 +228,8 @@ func TestAcquireAllReleasesConcurrently(t *testing.T) {
 		defer cancel()
 		start := time.Now()
 		_, err := core.AcquireAll(ctx, slowReleaseLock{p.NewLock("a")}, slowReleaseLock{p.NewLock("b")}, slowReleaseLock{p.NewLock("c")}, p.NewLock("z"))
-		if took := time.Since(start); took != deadline+releaseTimeout || !errors.Is(err, core.ErrNotAcquired) {
-			t.Errorf("AcquireAll returned %v after %v; want ErrNotAcquired after %v", err, took, deadline+releaseTimeout)
+		if took := time.Since(start); took != wantTook || !errors.Is(err, core.ErrNotAcquired) {
+			t.Errorf("AcquireAll returned %v after %v; want ErrNotAcquired after %v", err, took, wantTook)
 		}
 	})
 }
@@ -256,14 +268,14 @@ func (panickingLock) Acquire(context.Context) (core.Handle, error) { panic("boom
 
 // AcquireAll rejects an empty or invalid set, and a set that has one lock twice and would wait for itself.
 func TestAcquireAllRejectsInvalidArguments(t *testing.T) {
-	p, q := open(t, nil), open(t, nil)
+	p := open(t, nil)
 	wrapped := loggedLock{Lock: p.NewLock("a"), callLog: &callLog{}} // a wrapper that tells which lock it wraps
 	anonymous := struct{ core.Lock }{p.NewLock("a")}                 // a wrapper that does not, so only its name is known
 	for name, locks := range map[string][]core.Lock{
-		"none":                             {},
-		"nil":                              {p.NewLock("a"), nil},
-		"twice":                            {p.NewLock("a"), p.NewLock("b"), p.NewLock("a")},
-		"decorated":                        {p.NewLock("a"), wrapped},
+		"no locks":                         {},
+		"a nil lock":                       {p.NewLock("a"), nil},
+		"one lock twice":                   {p.NewLock("a"), p.NewLock("b"), p.NewLock("a")},
+		"a lock and its wrapper":           {p.NewLock("a"), wrapped},
 		"reader and writer":                {core.Reader(p.NewRWLock("a")), core.Writer(p.NewRWLock("a"))},
 		"semaphores with different limits": {p.NewSemaphore("a", 2), p.NewSemaphore("a", 3)},
 		"unidentified locks with one name": {anonymous, anonymous},
@@ -277,8 +289,13 @@ func TestAcquireAllRejectsInvalidArguments(t *testing.T) {
 			_ = h.Release(t.Context())
 		}
 	}
+}
 
-	// Locks of different kinds or providers are different locks, even with one name.
+// Locks of different kinds or providers are different locks, even with one name. So AcquireAll does not reject them as
+// duplicates.
+func TestAcquireAllAcceptsDifferentLocksOfOneName(t *testing.T) {
+	p := open(t, nil)
+	q := open(t, nil)
 	h, err := core.AcquireAll(t.Context(), p.NewLock("a"), q.NewLock("a"), p.NewSemaphore("a", 1), core.Reader(p.NewRWLock("a")))
 	if err != nil {
 		t.Fatalf("locks of one name and different kinds or providers: %v", err)
@@ -345,25 +362,30 @@ func TestReaderAndWriterAreSidesOfOneLock(t *testing.T) {
 	}
 }
 
-// Locks with the same name, kind and provider have the same identity, and no others do.
+// AcquireAll finds duplicates by their Identity. Locks with the same name, kind and provider have the same identity, and
+// no others do, even on the same server.
 func TestIdentity(t *testing.T) {
 	server := memory.NewServer()
 	p, q := open(t, &memory.Options{Server: server}), open(t, &memory.Options{Server: server})
 	id := func(l core.Lock) core.Identity { return l.(core.Identified).Identity() }
-	same := id(p.NewLock("a"))
+	first := id(p.NewLock("a"))
 	for name, other := range map[string]core.Identity{
 		"name": id(p.NewLock("b")), "kind": id(p.NewSemaphore("a", 1)), "provider": id(q.NewLock("a")),
 	} {
-		if other == same {
+		if other == first {
 			t.Errorf("locks of another %s have the same identity", name)
 		}
 	}
-	if id(p.NewLock("a")) != same || same.Backend != "memory" || same.Kind != core.KindLock || same.Name != "a" {
-		t.Errorf("the identity is %+v, want the same for each lock a of this memory provider", same)
+	if second := id(p.NewLock("a")); second != first {
+		t.Errorf("two values for one lock have the identities %+v and %+v, want the same", first, second)
+	}
+	if first.Backend != "memory" || first.Kind != core.KindLock || first.Name != "a" {
+		t.Errorf("the identity is %+v, want that of the lock a of a memory provider", first)
 	}
 }
 
-// AcquireAll needs at most one goroutine per lock, even for thousands of locks.
+// While AcquireAll waits, it watches the locks that it has got for a loss. That takes at most one goroutine per lock, even
+// for thousands of locks. The test counts the goroutines just before the last acquire, when the most locks are watched.
 func TestAcquireAllOfManyLocks(t *testing.T) {
 	p := open(t, nil)
 	const n = 2000

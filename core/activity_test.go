@@ -133,46 +133,49 @@ func (plainProvider) NewLock(string) core.Lock { return struct{ core.Lock }{} }
 // A standby, which waits to take over from a leader or from the host that runs a job, may wait for ever. So
 // LongestWait, on which users alert, leaves it out. A wait inside the standby's work is an ordinary one, and counts.
 func TestStandbysAreNoLongWaits(t *testing.T) {
-	type work = func(ctx context.Context) error
-	for name, standBy := range map[string]func(ctx context.Context, p core.LockProvider, fn work) error{
-		"Elect": func(ctx context.Context, p core.LockProvider, fn work) error {
-			return core.Elect(ctx, p.NewLock("a"), fn)
+	// Each of these calls waits as a standby for the lock "role", and then runs work.
+	for name, standBy := range map[string]func(ctx context.Context, p core.LockProvider, work workFunc) error{
+		"Elect": func(ctx context.Context, p core.LockProvider, work workFunc) error {
+			return core.Elect(ctx, p.NewLock("role"), work)
 		},
-		"Once": func(ctx context.Context, p core.LockProvider, fn work) error {
-			return core.Once(ctx, p.NewLock("a"), time.Now(), fn)
+		"Once": func(ctx context.Context, p core.LockProvider, work workFunc) error {
+			return core.Once(ctx, p.NewLock("role"), time.Now(), work)
 		},
-		"Job": func(ctx context.Context, p core.LockProvider, fn work) error {
-			return core.NewJob(p, "a", core.Daily(time.UTC), &core.JobOptions{Standbys: 1}).Run(ctx, fn)
+		"Job": func(ctx context.Context, p core.LockProvider, work workFunc) error {
+			// With a limit on its standbys, a job takes an internal lock while it waits, which must not count either.
+			return core.NewJob(p, "role", core.Daily(time.UTC), &core.JobOptions{Standbys: 1}).Run(ctx, work)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
+				// The test holds "role", for which the standby waits, and "data", for which its work will wait.
 				p := open(t, nil)
-				// The test holds a, for which the standby waits, and b, for which its work will wait.
-				first, err1 := p.NewLock("a").Acquire(t.Context())
-				second, err2 := p.NewLock("b").Acquire(t.Context())
+				role, err1 := p.NewLock("role").Acquire(t.Context())
+				data, err2 := p.NewLock("data").Acquire(t.Context())
 				if err := errors.Join(err1, err2); err != nil {
 					t.Fatal(err)
 				}
+				lockData := func(ctx context.Context) error { return core.Do(ctx, p.NewLock("data"), succeedAtOnce) }
 				done := make(chan error)
-				go func() {
-					done <- standBy(t.Context(), p, func(ctx context.Context) error {
-						return core.Do(ctx, p.NewLock("b"), func(context.Context) error { return nil })
-					})
-				}()
+				go func() { done <- standBy(t.Context(), p, lockData) }()
+
 				time.Sleep(time.Hour)
 				if a, _ := core.ActivityOf(p); len(a.Waits) != 1 || !a.Waits[0].Standby || a.LongestWait() != 0 {
 					t.Errorf("with a standby the activity is %+v, want one wait of a standby and no LongestWait", a)
 				}
 
-				// The standby takes over. The provider now has two holds: the test's of b, and the new one of a.
+				// The standby takes over, and its work waits for "data".
 				const workWaits = time.Minute
-				_ = first.Release(t.Context())
+				_ = role.Release(t.Context())
 				time.Sleep(workWaits)
-				if a, _ := core.ActivityOf(p); a.LongestWait() != workWaits || len(a.Holds) != 2 || a.Holds[1].Standby {
-					t.Errorf("with a wait in its work the activity is %+v, want two ordinary holds and a LongestWait of %v", a, workWaits)
+				a, _ := core.ActivityOf(p)
+				if a.LongestWait() != workWaits {
+					t.Errorf("with a wait in the work LongestWait is %v, want %v", a.LongestWait(), workWaits)
 				}
-				if err := errors.Join(second.Release(t.Context()), <-done); err != nil {
+				if len(a.Holds) != 2 || a.Holds[1].Standby {
+					t.Errorf("the holds are %+v, want the test's hold of data, and then an ordinary hold of role", a.Holds)
+				}
+				if err := errors.Join(data.Release(t.Context()), <-done); err != nil {
 					t.Error(err)
 				}
 			})

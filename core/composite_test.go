@@ -144,55 +144,65 @@ func expectReleaseTimesOutAfter(ctx context.Context, t *testing.T, h core.Handle
 }
 
 // If the backend does not reply, Release of a handle of AcquireAll waits until its context ends, but at most for one
-// release timeout. It ignores a context that has already ended.
+// release timeout (5 s). It ignores a context that has already ended, so that a deferred Release still frees the locks.
 func TestCompositeReleaseReturnsWithItsContext(t *testing.T) {
-	const releaseTimeout = 5 * time.Second // after which the release of one lock gives up, as by default
-	for _, test := range []struct{ contextEndsIn, wantTook time.Duration }{
-		{contextEndsIn: time.Second, wantTook: time.Second},
-		{contextEndsIn: time.Hour, wantTook: releaseTimeout},
-		{contextEndsIn: 0, wantTook: releaseTimeout},
+	for name, test := range map[string]struct{ contextEndsIn, wantTook time.Duration }{
+		"the context ends first":         {contextEndsIn: time.Second, wantTook: time.Second},
+		"the release timeout ends first": {contextEndsIn: time.Hour, wantTook: slowReleaseTimeout},
+		"the context has already ended":  {contextEndsIn: 0, wantTook: slowReleaseTimeout},
 	} {
-		synctest.Test(t, func(t *testing.T) {
-			h := lostCompositeOnSilentBackend(t)
-			ctx, cancel := context.WithTimeout(t.Context(), test.contextEndsIn)
-			defer cancel()
-			expectReleaseTimesOutAfter(ctx, t, h, test.wantTook)
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				h := lostCompositeOnSilentBackend(t)
+				ctx, cancel := context.WithTimeout(t.Context(), test.contextEndsIn)
+				defer cancel()
+				expectReleaseTimesOutAfter(ctx, t, h, test.wantTook)
+			})
 		})
 	}
 }
 
-// While one Release of a handle of AcquireAll waits for the backend, further calls wait for that first call, and share
-// its result. Such a call returns earlier only if its own context ends during the wait.
+// While one Release of a handle of AcquireAll waits for a backend that does not reply, further calls wait for that first
+// call, and share its result. Such a call returns earlier only if its own context ends during the wait.
 func TestLaterCompositeReleasesWaitForTheFirst(t *testing.T) {
-	const releaseTimeout = 5 * time.Second // after which the release of one lock gives up, as by default
-	const briefTimeout = 10 * time.Millisecond
-	for _, firstTimeout := range []time.Duration{0, time.Second, time.Hour} {
-		firstTakes := min(firstTimeout, releaseTimeout)
-		if firstTimeout == 0 { // Release ignores a context that has already ended.
-			firstTakes = releaseTimeout
-		}
-		synctest.Test(t, func(t *testing.T) {
-			h := lostCompositeOnSilentBackend(t)
-			var callers sync.WaitGroup
-			first, cancel := context.WithTimeout(t.Context(), firstTimeout)
-			defer cancel()
-			callers.Go(func() { expectReleaseTimesOutAfter(first, t, h, firstTakes) })
-			synctest.Wait()
+	for name, first := range map[string]struct{ contextEndsIn, takes time.Duration }{
+		"the first call ends with its context":         {contextEndsIn: time.Second, takes: time.Second},
+		"the first call ends with the release timeout": {contextEndsIn: time.Hour, takes: slowReleaseTimeout},
+		"the first call ignores its ended context":     {contextEndsIn: 0, takes: slowReleaseTimeout},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				h := lostCompositeOnSilentBackend(t)
+				var callers sync.WaitGroup
+				firstCtx, cancel := context.WithTimeout(t.Context(), first.contextEndsIn)
+				defer cancel()
+				callers.Go(func() { expectReleaseTimesOutAfter(firstCtx, t, h, first.takes) })
+				synctest.Wait() // The first call waits for the backend.
 
-			brief, cancel := context.WithTimeout(t.Context(), briefTimeout)
-			defer cancel()
-			alreadyEnded, cancel := context.WithCancel(t.Context())
-			cancel()
-			callers.Go(func() { expectReleaseTimesOutAfter(brief, t, h, briefTimeout) })
-			callers.Go(func() { expectReleaseTimesOutAfter(alreadyEnded, t, h, firstTakes) })
-			callers.Go(func() { expectReleaseTimesOutAfter(context.Background(), t, h, firstTakes) })
-			callers.Wait()
+				// A later call without a deadline returns with the first call.
+				callers.Go(func() { expectReleaseTimesOutAfter(context.Background(), t, h, first.takes) })
+
+				// So does a call whose context has already ended, because Release ignores such a context.
+				alreadyEnded, cancel := context.WithCancel(t.Context())
+				cancel()
+				callers.Go(func() { expectReleaseTimesOutAfter(alreadyEnded, t, h, first.takes) })
+
+				// A call with an earlier deadline returns at that deadline.
+				const briefTimeout = 10 * time.Millisecond
+				brief, cancel := context.WithTimeout(t.Context(), briefTimeout)
+				defer cancel()
+				callers.Go(func() { expectReleaseTimesOutAfter(brief, t, h, briefTimeout) })
+				callers.Wait()
+			})
 		})
 	}
 }
 
-// A slowReleaseLock simulates a backend that does not reply to a release, which then times out
-// as it does with a real provider.
+// slowReleaseTimeout is when the release of a slowReleaseLock gives up. It equals the default of driver.Config.ReleaseTimeout.
+const slowReleaseTimeout = 5 * time.Second
+
+// A slowReleaseLock simulates a backend that does not reply to a release. As with a real provider, Release returns when
+// its context ends or after slowReleaseTimeout, and ignores a context that has ended before the call.
 type slowReleaseLock struct{ core.Lock }
 
 func (l slowReleaseLock) Acquire(ctx context.Context) (core.Handle, error) {
@@ -203,11 +213,10 @@ func (l slowReleaseLock) Acquire(ctx context.Context) (core.Handle, error) {
 type slowReleaseHandle struct{ core.Handle }
 
 func (h slowReleaseHandle) Release(ctx context.Context) error {
-	const releaseTimeout = 5 * time.Second // the default limit of a provider for one release
 	if ctx.Err() != nil {
 		ctx = context.WithoutCancel(ctx)
 	}
-	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
+	ctx, cancel := context.WithTimeout(ctx, slowReleaseTimeout)
 	defer cancel()
 	<-ctx.Done()
 	return errors.Join(ctx.Err(), h.Handle.Release(ctx))

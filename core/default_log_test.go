@@ -19,7 +19,8 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
-// An unobserved is a provider without an observer, and what it has written to the default log.
+// An unobserved is a memory provider without an Observer. Such a provider reports problems to the default log, which is
+// slog.Default. An unobserved collects those lines, and can make the provider's requests fail.
 type unobserved struct {
 	*memory.Provider
 	t      *testing.T
@@ -31,7 +32,9 @@ type unobserved struct {
 	failing []memory.Op // empty: all but releases
 }
 
-// testUnobserved runs test in virtual time, which begins at midnight in UTC, and captures the default log.
+// testUnobserved runs test in virtual time, which begins at midnight in UTC. u is a provider without an Observer, so it
+// reports problems to the default log (slog.Default). u.expectAfter(d, texts...) sleeps for d and checks the new lines
+// of that log. u.fail makes the requests of u fail until u.repair.
 func testUnobserved(t *testing.T, test func(t *testing.T, u *unobserved)) {
 	synctest.Test(t, func(t *testing.T) {
 		u := &unobserved{t: t, server: memory.NewServer()}
@@ -77,6 +80,11 @@ func (u *unobserved) repair() { u.fail(nil) }
 // after waits for d, and returns the lines that are new.
 func (u *unobserved) after(d time.Duration) []string {
 	time.Sleep(d)
+	return u.newLines()
+}
+
+// newLines returns the lines that have been logged since the last check.
+func (u *unobserved) newLines() []string {
 	synctest.Wait()
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -92,6 +100,12 @@ func (u *unobserved) expectAfter(d time.Duration, texts ...string) {
 	if lines := u.after(d); !slices.EqualFunc(lines, texts, strings.Contains) {
 		u.t.Errorf("logged %q, want %q", lines, texts)
 	}
+}
+
+// expectLogged is expectAfter without a wait.
+func (u *unobserved) expectLogged(texts ...string) {
+	u.t.Helper()
+	u.expectAfter(0, texts...)
 }
 
 // expectSilenceFor waits for d, and requires that no new line has been logged.
@@ -128,34 +142,47 @@ func TestHealthyProgramsLogNothing(t *testing.T) {
 				stops = append(stops, startLoop(t, core.NewJob(p, "report", dueEvery(time.Hour), nil), workTenMinutes))
 				go core.Elect(t.Context(), p.NewLock("leader"), workUntilContextEnds)
 			}
+			// An operator pauses the job for a part of the day.
 			expectNilError(t, core.NewJob(u, "report", nil, nil).Pause(t.Context(), time.Now().Add(3*time.Hour)))
-			time.Sleep(24*time.Hour + time.Minute) // into a run
+
+			// Runs begin on the hour and take ten minutes, so the next deployment stops the loops in the middle of one.
+			time.Sleep(24*time.Hour + time.Minute)
 			for _, stop := range stops {
 				stop()
 			}
 		}
-		u.expectAfter(0) // no line in all that time
+		if lines := u.newLines(); len(lines) != 0 {
+			t.Errorf("logged %q, want nothing", lines)
+		}
 	})
 }
 
-// A job fails every minute. The default log has the first three failures. Counted from the first, it then has one every
-// 15 minutes, with the number of those left out. Finally it has the recovery.
+// A job that fails every minute does not flood the default log. The log has the first three failures. Counted from the
+// first, it then has one every 15 minutes, with the number of those left out. Finally it has the recovery.
 func TestFailingLoopIsLoggedRarely(t *testing.T) {
+	const (
+		firstLines    = 3  // defaultlog.burst
+		repeatMinutes = 15 // defaultlog.repeatInterval, in which the job fails as many times
+	)
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
 		var repaired atomic.Bool
-		defer startLoop(t, core.NewJob(u, "report", dueEvery(time.Minute), nil), func(context.Context) error {
+		stop := startLoop(t, core.NewJob(u, "report", dueEvery(time.Minute), nil), func(context.Context) error {
 			if repaired.Load() {
 				return nil
 			}
 			return errMail
-		})()
+		})
+		defer stop()
 		u.expectAfter(time.Minute, "ERROR distlock: job failed backend=memory name=report") // minute 1
-		u.expectAfter(30*time.Minute,
+		u.expectAfter(repeatMinutes*time.Minute,
 			errMail.Error(), // minute 2
 			errMail.Error(), // minute 3
-			"suppressed=12", // minute 16; 4 to 15 are left out
-			"suppressed=14", // minute 31; 17 to 30 are left out
+			fmt.Sprintf("suppressed=%d", repeatMinutes-firstLines), // minute 16; 4 to 15 are left out
 		)
+		u.expectAfter(repeatMinutes*time.Minute,
+			fmt.Sprintf("suppressed=%d", repeatMinutes-1), // minute 31; 17 to 30 are left out
+		)
+
 		repaired.Store(true)
 		u.expectAfter(time.Hour, "INFO distlock: job succeeded again")
 	})
@@ -165,12 +192,19 @@ func TestFailingLoopIsLoggedRarely(t *testing.T) {
 // job, an outage, a denied request or the recovery.
 func TestObserverReplacesTheDefaultLog(t *testing.T) {
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
-		p := open(t, &memory.Options{Fault: u.fault, Observer: core.MultiObserver()})
+		// The test uses u only to read the default log, and to make the requests of p fail.
+		discardEvents := core.MultiObserver()
+		p := open(t, &memory.Options{Fault: u.fault, Observer: discardEvents})
 		defer startLoop(t, core.NewJob(p, "report", dueEvery(time.Minute), nil), func(context.Context) error { return errMail })()
-		for _, failure := range []error{nil, errNetwork, fs.ErrPermission, nil} {
-			u.fail(failure) // nil: the backend works
-			u.expectSilenceFor(10 * time.Minute)
-		}
+
+		const phase = 10 * time.Minute // Without an observer, each phase would be logged within about a minute.
+		u.expectSilenceFor(phase)
+		u.fail(errNetwork)
+		u.expectSilenceFor(phase)
+		u.fail(fs.ErrPermission)
+		u.expectSilenceFor(phase)
+		u.repair()
+		u.expectSilenceFor(phase)
 	})
 }
 
@@ -195,8 +229,11 @@ func TestLoopLogsTimeoutsAndMissedRuns(t *testing.T) {
 func TestLoopLogsARefusedStart(t *testing.T) {
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
 		defer startLoop(t, core.NewJob(u, "report", dueEvery(time.Hour), nil), succeedAtOnce)()
-		expectNilError(t, core.Once(t.Context(), u.NewLock("report"), time.Now().AddDate(1, 0, 0), succeedAtOnce))
-		u.expectAfter(time.Hour, core.ErrFutureSlot.Error())
+
+		// Once on the job's lock stands for that host: it stores the given time as done, as a run of the job does.
+		nextYear := time.Now().AddDate(1, 0, 0)
+		expectNilError(t, core.Once(t.Context(), u.NewLock("report"), nextYear, succeedAtOnce))
+		u.expectAfter(time.Hour, core.ErrFutureSlot.Error()) // The loop is due after an hour.
 	})
 }
 
@@ -225,7 +262,7 @@ func TestOnlyARetriedAttemptIsLogged(t *testing.T) {
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
 		job := core.NewJob(u, "report", core.Daily(time.UTC), &core.JobOptions{Attempts: 2, RetryDelay: time.Minute})
 		expectError(t, job.Run(t.Context(), func(context.Context) error { return errMail }), errMail)
-		u.expectAfter(0, "attempt=1") // an attribute of the line "job failed"
+		u.expectLogged("attempt=1") // an attribute of the line "job failed"
 		u.expectSilenceFor(time.Hour)
 	})
 }
@@ -233,12 +270,17 @@ func TestOnlyARetriedAttemptIsLogged(t *testing.T) {
 // An outage that keeps calls waiting is logged after a minute, again every 15 minutes, and when it ends.
 // Each of these is one line, however many calls wait.
 func TestOutageIsLoggedAfterAMinute(t *testing.T) {
-	const oneRepetition = 20 * time.Minute // more than the 15 minutes, and less than twice that
+	const (
+		loggedAfter   = time.Minute      // defaultlog.quietTime
+		oneRepetition = 20 * time.Minute // more than defaultlog.repeatInterval (15 minutes), and less than twice that
+		waitingCalls  = 5
+	)
+	// Each of these calls waits until the backend works.
 	calls := map[string]func(ctx context.Context, p core.Provider, name string) error{
 		"Elect": func(ctx context.Context, p core.Provider, name string) error {
 			return core.Elect(ctx, p.NewLock(name), workUntilContextEnds)
 		},
-		"standby": func(ctx context.Context, p core.Provider, _ string) error {
+		"Elect behind another leader": func(ctx context.Context, p core.Provider, _ string) error {
 			return core.Elect(ctx, p.NewLock("held"), workUntilContextEnds)
 		},
 		"Loop": func(ctx context.Context, p core.Provider, name string) error {
@@ -254,13 +296,13 @@ func TestOutageIsLoggedAfterAMinute(t *testing.T) {
 	for name, call := range calls {
 		t.Run(name, func(t *testing.T) {
 			testUnobserved(t, func(t *testing.T, u *unobserved) {
-				// Another host leads the election in which "standby" takes part.
+				// Another host leads the election on the lock "held".
 				go core.Elect(t.Context(), open(t, &memory.Options{Server: u.server}).NewLock("held"), workUntilContextEnds)
 				u.fail(errNetwork)
-				for i := range 5 {
-					go call(t.Context(), u, fmt.Sprint(i))
+				for i := range waitingCalls {
+					go call(t.Context(), u, fmt.Sprint("lock-", i))
 				}
-				u.expectSilenceFor(time.Minute - time.Second)
+				u.expectSilenceFor(loggedAfter - time.Second)
 				u.expectAfter(time.Second, errNetwork.Error()) // The warning about the outage names its cause.
 				u.expectAfter(oneRepetition, "WARN distlock: the backend is unavailable")
 				u.repair()
@@ -270,19 +312,24 @@ func TestOutageIsLoggedAfterAMinute(t *testing.T) {
 	}
 }
 
-// An outage is logged once it has lasted a minute. A loop that is due every 20 s gives up each start sooner than that,
-// so it must add up the time over its starts. After the outage it logs the recovery, and the runs that it has missed.
+// An outage is logged once it has lasted a minute. A loop that is due every 20 s gives up each start when the next is
+// due, so no single start sees the outage for that long. The log must have the outage all the same, once. After the outage
+// it has the recovery, and the runs that the loop has missed.
 func TestOutageAddsUpOverTheStartsOfALoop(t *testing.T) {
 	const (
+		every     = 20 * time.Second // less than the minute after which an outage is logged
 		outage    = 10 * time.Minute // less than the 15 minutes after which the log repeats a problem
-		wantSkips = 3                // The log takes only the first three lines about one problem of a job.
+		wantSkips = 3                // Every start fails, but the log takes only three lines about one problem (defaultlog.burst).
 	)
-	for name, ops := range map[string][]memory.Op{"all requests": nil, "writes": {memory.OpWriteWord}} {
+	for name, fail := range map[string]func(*unobserved){
+		"all requests": func(u *unobserved) { u.fail(errNetwork) },
+		"writes":       func(u *unobserved) { u.failOnlyWrites(errNetwork) },
+	} {
 		testUnobserved(t, func(t *testing.T, u *unobserved) {
-			defer startLoop(t, core.NewJob(u, "report", dueEvery(20*time.Second), nil), succeedAtOnce)()
+			defer startLoop(t, core.NewJob(u, "report", dueEvery(every), nil), succeedAtOnce)()
 			u.expectSilenceFor(time.Minute)
 
-			u.fail(errNetwork, ops...)
+			fail(u)
 			logged := strings.Join(u.after(outage), "")
 			outages := strings.Count(logged, "distlock: the backend is unavailable")
 			skips := strings.Count(logged, "distlock: job was not started")
@@ -296,18 +343,21 @@ func TestOutageAddsUpOverTheStartsOfALoop(t *testing.T) {
 	}
 }
 
-// A leader loses its lock, and lacks a permission when it campaigns again. That needs an operator, so it is logged at
-// once, unlike an outage. It is logged again every 15 minutes, and when it ends.
+// A leader loses its lock, and lacks a permission when it campaigns again. Such an error (core.IsMistake) needs an
+// operator, so it is logged at once, unlike an outage. It is logged again every 15 minutes, and when it ends.
 func TestMistakeIsLoggedAtOnce(t *testing.T) {
 	const oneRepetition = 20 * time.Minute // more than the 15 minutes, and less than twice that
 	const refusal = "ERROR distlock: the backend refuses a login, a permission or a setting; still trying"
-	for name, denied := range map[string][]memory.Op{"all requests": nil, "only writes": {memory.OpWriteWord}} {
+	for name, deny := range map[string]func(*unobserved){
+		"all requests": func(u *unobserved) { u.fail(fs.ErrPermission) },
+		"only writes":  func(u *unobserved) { u.failOnlyWrites(fs.ErrPermission) }, // The leader writes its description.
+	} {
 		t.Run(name, func(t *testing.T) {
 			testUnobserved(t, func(t *testing.T, u *unobserved) {
 				go core.NewElection(u.NewLock("leader"), "host").Run(t.Context(), workUntilContextEnds)
 				synctest.Wait() // The process leads.
 
-				u.fail(fs.ErrPermission, denied...)
+				deny(u)
 				lose(t, u.Provider, "leader")
 				u.expectAfter(time.Second, "leadership was lost", refusal)
 				u.expectAfter(oneRepetition, fs.ErrPermission.Error()) // the same line again, which also names the cause
@@ -337,7 +387,7 @@ func TestLossOfAKeptHoldIsLogged(t *testing.T) {
 		lose(t, u.Provider, "watched")
 		synctest.Wait()
 		u.Close() // This ends the hold of "closed".
-		u.expectAfter(0, "a lock that the program keeps was lost backend=memory name=kept")
+		u.expectLogged("a lock that the program keeps was lost backend=memory name=kept")
 	})
 }
 
@@ -364,7 +414,8 @@ func TestReadsDoNotEndAnOutageOfWrites(t *testing.T) {
 // A run that never returns blocks the job on all hosts. The default log says so a minute after MaxTime has passed.
 func TestHungRunIsLogged(t *testing.T) {
 	const maxTime = time.Minute
-	const loggedAfter = maxTime + time.Minute
+	const timeToReturn = time.Minute // what a job allows its function after the context has ended at MaxTime
+	const loggedAfter = maxTime + timeToReturn
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
 		job := core.NewJob(u, "report", core.Daily(time.UTC), &core.JobOptions{MaxTime: maxTime})
 		go job.Run(t.Context(), func(context.Context) error {
@@ -378,11 +429,16 @@ func TestHungRunIsLogged(t *testing.T) {
 }
 
 // In a loop without MaxTime, a run that never returns is logged once it has blocked the whole next interval. The loop
-// starts at midnight. Its first run begins at 01:00, and blocks the hour from 02:00 to 03:00.
+// starts at midnight, and its first run hangs.
 func TestHungRunWithoutMaxTimeIsLogged(t *testing.T) {
-	const loggedAfter = 3 * time.Hour
+	const (
+		every       = time.Hour
+		firstRun    = every             // 01:00
+		secondRun   = firstRun + every  // 02:00
+		loggedAfter = secondRun + every // 03:00, when the time for the second run is over
+	)
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
-		defer startLoop(t, core.NewJob(u, "report", dueEvery(time.Hour), nil), workUntilContextEnds)()
+		defer startLoop(t, core.NewJob(u, "report", dueEvery(every), nil), workUntilContextEnds)()
 		u.expectSilenceFor(loggedAfter - time.Minute)
 		u.expectAfter(time.Minute, "job is still running, and blocks later runs backend=memory name=report")
 	})
@@ -393,9 +449,9 @@ func TestHungRunWithoutMaxTimeIsLogged(t *testing.T) {
 func TestShortOutageOfManyLoopsLogsFewLines(t *testing.T) {
 	const (
 		jobs              = 40
-		warningsPerMinute = 10
+		warningsPerMinute = 10 // defaultlog.warningsPerMinute
 		every             = 10 * time.Second
-		outage            = 25 * time.Second // The outage itself would be logged only after a minute.
+		outage            = 25 * time.Second // enough to miss a run, but less than the minute after which an outage is logged
 	)
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
 		for i := range jobs {

@@ -3,6 +3,7 @@ package core_test
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -15,8 +16,8 @@ import (
 
 type workFunc = func(context.Context) error
 
-// openWithOutageSwitch returns a provider with that lease, or with sessions if lease is 0. After a call of failFor, the
-// operations ops on the name "a" fail for that long.
+// openWithOutageSwitch returns a provider with that lease. If lease is 0, a hold lasts as long as its connection, as in
+// PostgreSQL. After a call of failFor, the operations ops on the lock "a" fail for that long.
 func openWithOutageSwitch(t *testing.T, lease time.Duration, ops ...memory.Op) (p *memory.Provider, failFor func(time.Duration)) {
 	var until atomic.Int64
 	p = open(t, &memory.Options{Lease: lease, Fault: func(_ context.Context, m memory.Message) error {
@@ -97,15 +98,15 @@ func succeedThenFailRelease(t *testing.T, call lockedCall, lease time.Duration) 
 // lock was held throughout. So the call succeeds, and only the default log tells of the release.
 func TestFailedReleaseAfterFinishedWork(t *testing.T) {
 	const lease = time.Hour
-	for _, calls := range []map[string]lockedCall{callsThatOnlyRelease, callsThatRecordSuccess} {
-		for name, call := range calls {
-			t.Run(name, func(t *testing.T) {
-				testUnobserved(t, func(t *testing.T, u *unobserved) {
-					expectNilError(t, succeedThenFailRelease(t, call, lease))
-					u.expectAfter(0, "a release was not confirmed, and goes on in the background")
-				})
+	calls := maps.Clone(callsThatOnlyRelease) // Do, TryDo, Hold and Elect
+	maps.Copy(calls, callsThatRecordSuccess)  // Once and Job.Run
+	for name, call := range calls {
+		t.Run(name, func(t *testing.T) {
+			testUnobserved(t, func(t *testing.T, u *unobserved) {
+				expectNilError(t, succeedThenFailRelease(t, call, lease))
+				u.expectLogged("a release was not confirmed, and goes on in the background")
 			})
-		}
+		})
 	}
 }
 
@@ -113,10 +114,11 @@ func TestFailedReleaseAfterFinishedWork(t *testing.T) {
 // connection, which may have broken during the work. So the caller is told of a possible loss.
 func TestFailedReleaseWithoutALeaseIsALoss(t *testing.T) {
 	const noLease = 0
-	for name, call := range callsThatOnlyRelease {
+	for name, call := range callsThatOnlyRelease { // Do, TryDo, Hold and Elect
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				expectNonRetryableLoss(t, succeedThenFailRelease(t, call, noLease))
+				err := succeedThenFailRelease(t, call, noLease)
+				expectNonRetryableLoss(t, err)
 			})
 		})
 	}
@@ -157,20 +159,22 @@ func TestReleaseKeepsTheErrorThatDoExcuses(t *testing.T) {
 	})
 }
 
-// A failed release is harmless under a valid lease, and counts as a loss without one. If both happen in one handle of
-// AcquireAll, Hold reports the loss.
+// After the work, a failed release is harmless if a valid lease proves that the lock was held throughout. Without a lease
+// it counts as a loss, because the hold ends with the connection, which may have broken during the work. If a handle of
+// AcquireAll has one lock of each sort, and both releases fail, Hold reports the loss.
 func TestLeaseOfOneMemberExcusesNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const lease, noLease = time.Hour, 0
+		const lease = time.Hour
+		const noLease = 0
 		leased, failLeased := openWithOutageSwitch(t, lease, memory.OpRelease)
-		session, failSession := openWithOutageSwitch(t, noLease, memory.OpRelease)
-		h, err := core.AcquireAll(t.Context(), leased.NewLock("a"), session.NewLock("a"))
+		unleased, failUnleased := openWithOutageSwitch(t, noLease, memory.OpRelease)
+		h, err := core.AcquireAll(t.Context(), leased.NewLock("a"), unleased.NewLock("a"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		// Both backends are down when Hold releases the locks.
 		failLeased(time.Second)
-		failSession(time.Second)
+		failUnleased(time.Second)
 		expectNonRetryableLoss(t, core.Hold(t.Context(), h, succeedAtOnce))
 	})
 }
@@ -202,10 +206,11 @@ func TestLossInAnOutageIsNotRetryable(t *testing.T) {
 func TestUnrecordedSuccessIsNotRetryable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const noLease = 0
-		p, failFor := openWithOutageSwitch(t, noLease, memory.OpWriteWord)
+		p, failFor := openWithOutageSwitch(t, noLease, memory.OpWriteWord) // Once records a success in the lock's value.
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		err := core.Once(ctx, p.NewLock("a"), midnight, func(context.Context) error {
+		slot := midnight // Once runs its work once for each slot. Any time will do.
+		err := core.Once(ctx, p.NewLock("a"), slot, func(context.Context) error {
 			failFor(time.Hour)
 			return nil
 		})
@@ -236,14 +241,16 @@ func TestLostLeadershipIsLogged(t *testing.T) {
 // A leader that loses its lock every second does not flood the default log, which takes only the first three lines
 // about one problem in 15 minutes.
 func TestRepeatedLossesOfLeadershipAreLoggedRarely(t *testing.T) {
+	const losses = 11   // many more than wantLines
+	const wantLines = 3 // defaultlog.burst
 	const line = "leadership was lost backend=memory name=a"
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
 		go core.Elect(t.Context(), u.NewLock("a"), workUntilContextEnds)
-		for range 11 {
+		for range losses {
 			time.Sleep(time.Second) // Elect leads again by then.
 			lose(t, u.Provider, "a")
 		}
-		u.expectAfter(time.Hour, line, line, line)
+		u.expectAfter(time.Hour, slices.Repeat([]string{line}, wantLines)...)
 	})
 }
 

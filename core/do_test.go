@@ -132,7 +132,8 @@ func TestDoWithTheCallersContext(t *testing.T) {
 	}
 }
 
-// Do returns the error of a failed release if the hold has no lease, even though its function has succeeded.
+// Without a lease, a hold ends with its connection, so a failed release may mean that the lock was lost during the work.
+// Do therefore returns the error of the release, even though its function has succeeded.
 func TestDoReportsAFailedRelease(t *testing.T) {
 	failure := errors.New("connection reset")
 	withoutLeases := open(t, &memory.Options{Lease: 0})
@@ -221,34 +222,39 @@ func TestWithHandleThatHasEnded(t *testing.T) {
 // Once its function has succeeded, Do succeeds, whether its context ends before, during or after the release. The
 // backend is slow to release, and would fail if the cancellation reached it.
 func TestDoIgnoresCancellationAfterFn(t *testing.T) {
-	const delay = time.Second // of the request and of the reply, so a release takes twice as long
-	const beforeFnReturns = -1
-	for _, cancelAfter := range []time.Duration{beforeFnReturns, 0, delay, 3 * delay, time.Hour} {
-		synctest.Test(t, func(t *testing.T) {
-			l := open(t, &memory.Options{Fault: func(ctx context.Context, m memory.Message) error {
-				if m.Op != memory.OpRelease {
+	const oneWay = time.Second // the delay of the release request, and again of its reply
+	const roundTrip = 2 * oneWay
+	slowRelease := func(ctx context.Context, m memory.Message) error {
+		if m.Op != memory.OpRelease {
+			return nil
+		}
+		select {
+		case <-time.After(oneWay):
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	for name, scheduleCancel := range map[string]func(cancel func()){
+		"before the function returns": func(cancel func()) { cancel() },
+		"as the release begins":       func(cancel func()) { time.AfterFunc(0, cancel) },
+		"during the release":          func(cancel func()) { time.AfterFunc(oneWay, cancel) },
+		"soon after the release":      func(cancel func()) { time.AfterFunc(roundTrip+time.Second, cancel) },
+		"long after the release":      func(cancel func()) { time.AfterFunc(time.Hour, cancel) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				l := open(t, &memory.Options{Fault: slowRelease}).NewLock("a")
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				err := core.Do(ctx, l, func(context.Context) error {
+					scheduleCancel(cancel)
 					return nil
+				})
+				if err != nil {
+					t.Errorf("Do returned %v, want nil", err)
 				}
-				select {
-				case <-time.After(delay):
-					return nil
-				case <-ctx.Done():
-					return ctx.Err()
-				}
-			}}).NewLock("a")
-			ctx, cancel := context.WithCancel(t.Context())
-			defer cancel()
-			err := core.Do(ctx, l, func(context.Context) error {
-				if cancelAfter == beforeFnReturns {
-					cancel()
-				} else {
-					time.AfterFunc(cancelAfter, cancel)
-				}
-				return nil
 			})
-			if err != nil {
-				t.Errorf("the work succeeded %v before the end of its context, and Do returned %v, want nil", cancelAfter, err)
-			}
 		})
 	}
 }
