@@ -422,16 +422,20 @@ func TestSlowWritesOfTheRosterHardlyDelayPartitions(t *testing.T) {
 // A peer asks for a partition in the roster, the group's stored state. The member releases one as soon as it has read
 // that, although its own slow write of the roster is still under way.
 func TestAMemberHandsOverAPartitionDuringASlowWriteOfTheRoster(t *testing.T) {
-	const partitions, peerID = 2, 100
+	const peerID = 100
 	const readInterval = time.Second // of the roster
 	spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
-		m := g.joinAndRecordStartUp(partitionNames(partitions), workUntilStopped)
-		g.delayRequests("request to write the roster", 2*readInterval)
-		g.setRoster("") // The member must add itself again, which causes the slow write.
+		m := g.joinAndRecordStartUp(partitionNames(2), workUntilStopped)
+		g.delayRequests("request to write the roster", 2*readInterval) // The write outlasts the time that is recorded below.
 
-		const everAskedFor = partitions + 1 // The roster keeps a running total: the member's at its start, and the peer's one.
-		g.addPeers(everAskedFor, peerID)
+		// The new roster has only the peer, so at its next read the member begins a write to add itself again.
+		// The roster counts all requests for partitions, and a member releases as many as that count has grown by.
+		countThatTheMemberKnows := g.roster().Wanted
+		g.setRoster("")
+		g.addPeers(countThatTheMemberKnows+1, peerID)
+
 		g.recordFor(readInterval)
+		g.expectRecorded(1, "request to write the roster")
 		g.expectRecorded(1, "request to release partition")
 		m.leave()
 	})
