@@ -229,7 +229,7 @@ func TestJobDoesNotStartUnderALostLock(t *testing.T) {
 			return nil
 		}
 		// The only attempt succeeds if the lock is held, because the function's context then has no cause.
-		failIfLost := func(ctx context.Context) error { return context.Cause(ctx) }
+		failIfLost := context.Cause
 		expectNilError(t, f.dailyJobOn("a", core.JobOptions{Standbys: 1, Attempts: 1}).Run(t.Context(), failIfLost))
 		if !broken.Load() {
 			t.Error("the lock was never broken, because the host has released no seat")

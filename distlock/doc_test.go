@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/distlock/distlock-go/core/option"
 )
 
 func packageDoc(t *testing.T) string {
@@ -30,6 +32,17 @@ func schemeDoc(t *testing.T, pkg string, functions ...string) (text string) {
 	return text
 }
 
+// withCommonParams appends the names of the common parameters to a comment that links to them.
+func withCommonParams(doc string) string {
+	if !strings.Contains(doc, "option.All") {
+		return doc
+	}
+	for _, param := range option.All().Params() {
+		doc += " " + param.Name
+	}
+	return doc
+}
+
 // accepted returns the parameters that Open lists when it refuses an unknown one.
 func accepted(t *testing.T, url string) string {
 	t.Helper()
@@ -41,7 +54,7 @@ func accepted(t *testing.T, url string) string {
 	return names
 }
 
-// The comments to which the package documentation points list the parameters that there are.
+// The comments to which the package documentation points list the parameters that there are, or link to the common ones.
 func TestDocumentationListsEveryParameter(t *testing.T) {
 	for url, doc := range map[string]string{
 		"file:///a":               schemeDoc(t, "file", "Scheme"),
@@ -51,7 +64,7 @@ func TestDocumentationListsEveryParameter(t *testing.T) {
 		"redis://a/":              schemeDoc(t, "redis", "Open"),
 	} {
 		for name := range strings.SplitSeq(accepted(t, url), ", ") {
-			if !regexp.MustCompile(`\b` + name + `\b`).MatchString(doc) {
+			if !regexp.MustCompile(`\b` + name + `\b`).MatchString(withCommonParams(doc)) {
 				t.Errorf("the documentation of %s does not list %s", url, name)
 			}
 		}
