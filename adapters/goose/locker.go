@@ -57,13 +57,16 @@
 // its end, and usually the next one too, which may be the commit of a migration.
 //
 // Go migrations that run without a transaction get the *sql.DB, so closing that connection does
-// not stop them. If you have those, or want the statement in flight cancelled and no other begun,
-// give goose no locker and pass it the context of [core.Do]:
+// not stop them. If you have those, or want no further statement to begin, give goose no locker
+// and pass it the context of [core.Do]:
 //
 //	err := core.Do(ctx, locks.NewLock("migrations"), func(ctx context.Context) error {
 //		_, err := p.Up(ctx)
 //		return err
 //	})
+//
+// The drivers for PostgreSQL then also cancel the statement in flight. The driver for MySQL only
+// closes its connection, so the server can still finish that statement.
 //
 // [goose]: https://github.com/pressly/goose
 package gooselock
