@@ -34,6 +34,7 @@ func DoWithRetries(ctx context.Context, lock distlock.Lock, work Work) error {
 func RefreshInAnyCase(ctx context.Context, locks distlock.Provider, refresh Work) error {
 	h, err := distlock.Within(locks.NewLock("thumbnails"), 5*time.Second).Acquire(ctx)
 	if errors.Is(err, distlock.ErrUnavailable) && !distlock.IsMistake(err) {
+		log.Print("working without the lock: ", err)
 		return refresh(ctx) // This is an outage, and not a configuration error such as a wrong password.
 	}
 	if err != nil {
