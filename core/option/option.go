@@ -25,7 +25,7 @@ type Field struct {
 	// Name is the name of the field in each struct of options. The URL parameter is the same in snake case.
 	Name core.Option
 
-	// Default replaces 0. If it is 0 too, whatever uses the option applies its own default.
+	// Default replaces 0, and must be within the limits. If it is 0 too, whatever uses the option applies its own default.
 	Default time.Duration
 
 	// Min and Max are the limits. Max is 0 if there is none. With only a Min, a URL can set at most ten years.
