@@ -89,7 +89,7 @@ func (s unsupportedTermsSemaphore) Limit() int { return s.limit }
 //   - A server that grants nothing for a lease after a restart or an eviction refuses HoldFor for d.
 //
 // With the option Failover, HoldFor is granted only d after the end of a pause, so calls with the same d stay that
-// far apart. An Acquire may get the lock right after the pause.
+// far apart. An Acquire may get the lock right after the pause. HoldFor waits if its grant is at most two pauses away.
 //
 // HoldFor works wherever [Export] does. Elsewhere the error matches [errors.ErrUnsupported]; [Once] works on
 // every backend, and for any period.

@@ -26,9 +26,13 @@
 //
 // A provider that has no connection, while the program uses all of them, opens one beyond the limit. And a provider
 // that has had no reply for a second tries one further login a second, for as long as requests wait. Each of these logins,
-// and any other that takes a second, raises the limit until it ends, so none takes a connection from the program.
+// and any other that takes a second, raises the limit until it ends, to leave room for the program.
 // A login ends after 30 s or in Close. lib/pq ignores both, so set its connect_timeout. Its hung logins and pings
-// keep the limit of the *sql.DB raised until they end, also after Close.
+// keep the limit of the *sql.DB raised until they end, also after Close. Its other hung requests stay within
+// the limit and can use it up, so give lib/pq a *sql.DB without one.
+//
+// The provider cannot raise a limit below the *sql.DB, such as that of the pool in pgx's stdlib.OpenDBFromPool.
+// Holds are lost if the program keeps such a pool full for about a lease.
 //
 // A balancer may drop idle connections silently. So after 6 s without a request, the provider pings its
 // connection first, unless that is the reserved one. If that takes 200 ms, it pings the other idle ones and a
