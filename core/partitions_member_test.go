@@ -346,6 +346,10 @@ func TestANewMemberOfAPartitionGroupRemovesTheDead(t *testing.T) {
 		g.listDeadMembers(deadID, otherDeadID)
 		g.expectMembers("gone, holds 0", "gone, holds 0")
 
+		// A member checks the others when it starts, and again when it has joined. If joining took no time, the scheduler
+		// would decide whether the first of these checks already knows the dead.
+		g.delayRequests("request to read the roster", time.Millisecond)
+
 		// A check takes and releases the dead member's lock, and reads from its value what that member held.
 		g.joinAndRecordStartUp(partitionNames(3), workUntilStopped)
 		g.expectRecorded(1, fmt.Sprint("request to release the lock of member ", deadID))
