@@ -28,7 +28,7 @@ func slownessOf(backend string) (slowness, bool) {
 		"redis":          {"redis", lease / 5},
 		"redlock":        {"redlock", lease / 7},
 		"etcd":           {"etcd", lease / 5},
-		"postgres":       {"postgres", lease / 5},
+		"postgres":       {"postgres", 2 * lease / 5},
 		"sqldb":          {"mysql", onRecords},
 		"sqldb-postgres": {"table", onRecords},
 		"kubernetes":     {"kubernetes", onRecords},
