@@ -6,6 +6,7 @@ import (
 	"encoding/xml"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -44,7 +45,7 @@ func copyPages(t *testing.T) (root string) {
 	return root
 }
 
-// The README has the times of the page's first table, and both say if a time is not steady.
+// The README has the times of the page's first table, and both say if a time is not steady, as does the chart.
 func TestTheREADMERepeatsTheHeadline(t *testing.T) {
 	root := copyPages(t)
 	unsteady := row("network-providers", 8000, 7000)
@@ -54,6 +55,7 @@ func TestTheREADMERepeatsTheHeadline(t *testing.T) {
 
 	assert.Contains(t, read(t, root, "README.md"), "| Redis | 4 ms | `<b>` | 5 ms |\n| SQL table (not steady) | 8 ms | `a` | 7 ms |\n")
 	assert.Contains(t, read(t, root, "docs/benchmarks.md"), "| SQL table (not steady) | 8 ms | `a` | 7 ms |")
+	assert.Equal(t, 1, strings.Count(read(t, root, "docs/benchmarks.svg"), "(not steady)"))
 }
 
 func TestUpdate(t *testing.T) {

@@ -53,7 +53,7 @@ func (c *canvas) rect(class string, x, y, width, height int) {
 func draw(panels []panel) string {
 	var c canvas
 	c.text("note", 8, 16, "start", "distlock's time, and its ratio to the fastest other library's. A bar to the left: distlock is faster. A bar to the right: distlock is slower.")
-	c.text("note", 8, 32, "start", "Network: 2 ms for a round trip, and 2 ms for a hold; the limit is a hold and the fewest round trips. Other rows: loopback, and empty holds.")
+	c.text("note", 8, 32, "start", "Network: 2 ms for a round trip, and 2 ms for a hold; the limit is a hold and the fewest round trips. benchmarks.md describes the other rows.")
 	y, height := 46, 0
 	for i, p := range panels {
 		if i%2 == 0 {
@@ -77,7 +77,9 @@ func (c *canvas) panel(p panel, x, y int) {
 	for i, row := range p.Rows {
 		top := y + headHeight + i*rowHeight
 		work := title(row.Work)
-		if ratio := row.OverLimit(); ratio > 0 {
+		if row.Unsteady {
+			work += " (not steady)"
+		} else if ratio := row.OverLimit(); ratio > 0 {
 			work += fmt.Sprintf(" (%.2f × limit)", ratio)
 		}
 		c.text("work", x+8, top+12, "start", work)
