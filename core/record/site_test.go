@@ -33,8 +33,8 @@ type model struct {
 // are all the same here, and make up most of a real record.
 const costPerByte = 50 * time.Nanosecond
 
-// modelOf returns a model by its name. The first three are very quick servers. For the others, a swap costs about
-// half of what docs/scale.md gives for an acquire and its release, and the remaining costs are estimates.
+// modelOf returns a model by its name. The first three are very quick servers. The others are estimates of real
+// servers on a slow machine.
 func modelOf(kind string) model {
 	return map[string]model{
 		"plain":      {read: 20 * us, swap: 40 * us},
