@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/kubernetes
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270104222339-e92813da43a0
+	github.com/distlock/distlock-go/core v0.0.0-20270105101828-c7bf30a7e360
 	golang.org/x/term v0.43.0
 	k8s.io/client-go v0.34.1
 	sigs.k8s.io/yaml v1.6.0

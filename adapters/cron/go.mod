@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/adapters/cron
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270104222339-e92813da43a0
+	github.com/distlock/distlock-go/core v0.0.0-20270105101828-c7bf30a7e360
 	github.com/robfig/cron/v3 v3.0.1
 )
