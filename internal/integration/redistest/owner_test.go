@@ -50,3 +50,23 @@ func TestAGrantDoesNotWaitForTheNameOfTheHolder(t *testing.T) {
 	}
 	release(t, h)
 }
+
+// A provider stores its owner in a key that expires, and refreshes that key with its other requests. A hold with
+// a long lease of its own may cause no request for a third of that lease, so the key must last longer.
+func TestTheOwnerOutlastsALongLease(t *testing.T) {
+	t.Parallel()
+	const lease = time.Hour
+	server := start(t, testenv.RedisConfig{})
+	c := admin(t, server)
+	p := open(t, server.URL(), longTimeout())
+	release(t, acquire(t, p.NewLock("usual"))) // This stores the owner, for a few minutes.
+
+	defer release(t, acquire(t, core.WithTerms(p.NewLock("long"), core.Terms{Lease: lease})))
+	keys := c.Keys(testContext(t), "distlock:i:*").Val()
+	if len(keys) != 1 {
+		t.Fatalf("the keys of owners are %q, want one", keys)
+	}
+	if ttl := c.PTTL(testContext(t), keys[0]).Val(); ttl <= lease {
+		t.Errorf("the owner's key expires in %v, before the hold's lease of %v", ttl, lease)
+	}
+}

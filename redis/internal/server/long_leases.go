@@ -52,6 +52,7 @@ func (c *Claimer) noteLease() {
 		c.provider.fixedTimes.note(c.Keys[script.StateKey], c.lease)
 	} else {
 		c.provider.longLeases.note(c.Keys[script.StateKey], c.lease)
+		c.provider.owners.outlast(c.lease)
 	}
 }
 

@@ -19,10 +19,11 @@ import (
 type ownerDirectory struct {
 	provider *Provider
 
-	mu    sync.Mutex
-	due   time.Time  // when to publish again; zero: not published yet
-	last  *wire.Call // the last call that publishes, or nil
-	cache map[string]cachedOwner
+	mu           sync.Mutex
+	due          time.Time     // when to publish again; zero: not published yet
+	last         *wire.Call    // the last call that publishes, or nil
+	longestLease time.Duration // of the renewed holds with a lease of their own, or 0
+	cache        map[string]cachedOwner
 }
 
 // A cachedOwner is the result of a lookup.
@@ -36,9 +37,21 @@ func (o *ownerDirectory) key(providerID string) string {
 }
 
 // ttl is how long the entry lasts after it was last refreshed. Every request for a
-// hold or a waiter refreshes it if that is due, so it lasts as long as they do.
+// hold or a waiter refreshes it if that is due, so it lasts as long as they do. The caller holds o.mu.
 func (o *ownerDirectory) ttl() time.Duration {
-	return max(5*time.Minute, 4*o.provider.opts.Lease, 4*o.provider.opts.WaitLease)
+	return max(5*time.Minute, 4*o.longestLease, 4*o.provider.opts.Lease, 4*o.provider.opts.WaitLease)
+}
+
+// outlast makes the entry last from one renewal to the next of a hold with the given lease. If the
+// published entry would expire too early, the next request publishes it again.
+func (o *ownerDirectory) outlast(lease time.Duration) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	before := o.ttl()
+	o.longestLease = max(o.longestLease, lease)
+	if o.ttl() > before && !o.due.IsZero() {
+		o.due = time.Now()
+	}
 }
 
 // publishRetry is the pause after an entry that could not be written.
