@@ -31,8 +31,9 @@
 // The context of an acquire limits only the wait: once a lock is held, cancelling that context
 // does not release the lock. The waiters of one process are served in order of arrival. Among
 // processes the backend decides the order, and its documentation says whether that is the
-// order of arrival. A waiting writer blocks later readers. A cancelled wait returns at once
-// and leaves nothing behind: a lock that was granted at the same moment is released.
+// order of arrival. A waiting writer blocks later readers; those of other providers may still
+// enter while a reader of the writer's own provider holds the lock. A cancelled wait returns at
+// once and leaves nothing behind: a lock that was granted at the same moment is released.
 //
 // Locks are not reentrant: acquiring a lock that the same goroutine already holds waits like
 // any other acquire. If the acquire's context has that hold, as inside [Do], the wait is reported after a second
