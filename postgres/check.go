@@ -102,6 +102,10 @@ func (h *healthCheck) checkFailover(ctx context.Context, c *session.Conn, d *ses
 	if marker != "" && h.failover == nil {
 		driver.WarnOfMarker(&h.Report, c.DeleteMarkerSQL())
 	}
+	if h.failover != nil && c.Postmaster == "" {
+		h.Advice = append(h.Advice, fmt.Sprintf("this role cannot call pg_last_wal_replay_lsn, so %v does not notice when the server restarts itself after a crash; "+
+			"allow that function, or use mode=table in all processes", core.Option("Failover")))
+	}
 	return h.failover.Check(ctx, &h.Report)
 }
 

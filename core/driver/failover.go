@@ -31,9 +31,13 @@ type Primary interface {
 
 // A Sighting is the result of one check of the address: which server a new connection has reached, and its marker.
 type Sighting struct {
-	Server string    // the identity of the server's process: it differs on a replica, and after a restart
+	Server string    // the identity of the server: it differs on a replica, and after a restart
 	Marker string    // as [Primary] has stored it, or ""
 	Now    time.Time // the server's clock
+
+	// Process is "" unless the server can restart within one process, as PostgreSQL does after a crash. Then it is
+	// the identity of that process, and Server differs after such a restart too.
+	Process string
 }
 
 // A Failover keeps one holder across a failover or a restart of the server, whatever the new primary has missed

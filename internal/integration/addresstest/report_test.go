@@ -119,3 +119,22 @@ func TestNightlyCheckOfATableFindsTwoPrimaries(t *testing.T) {
 	require.NoError(t, second.Kill())
 	requireRoles(second, "does not answer", false)
 }
+
+// With advisory locks, the option failover reads pg_last_wal_replay_lsn to notice that the server has restarted itself.
+// A hosted server may refuse that. The option then works without it, asks only once, and Check says what is lost.
+func TestAServerMayHideItsLastRecovery(t *testing.T) {
+	t.Parallel()
+	pg, appURL, run := newPostgresWithApp(t)
+	run("grant create on schema public to app")
+	advice := func() string {
+		p := open(t, backends.With(appURL, option))
+		r, err := core.Check(t.Context(), p)
+		require.NoError(t, err)
+		return strings.Join(r.Advice, "\n")
+	}
+	require.NotContains(t, advice(), "pg_last_wal_replay_lsn")
+
+	run("revoke execute on function pg_last_wal_replay_lsn from public")
+	require.Contains(t, advice(), "cannot call pg_last_wal_replay_lsn")
+	require.Equal(t, 1, strings.Count(pg.Log(), "permission denied for function pg_last_wal_replay_lsn"))
+}

@@ -24,6 +24,18 @@ func TestOneHolderBesideADeposedPrimary(t *testing.T) {
 	})
 }
 
+// When one of its processes crashes, PostgreSQL drops all advisory locks and recovers, but keeps its start time.
+// The first crash meets a server that has never recovered, and the second one a server that has.
+func TestNightlyOneHolderWhenPostgresRestartsItself(t *testing.T) {
+	seed := locktest.Nightly(t)
+	a := newAddressScene(t, advisorySetup(), newRandom(seed, 0), minPause)
+	a.startLoad()
+	for range 2 {
+		a.crashOneProcess()
+		a.requireRecovery(a.providers)
+	}
+}
+
 func TestNightlyOneHolderAcrossFailovers(t *testing.T) {
 	seed := locktest.Nightly(t)
 	const pairs, failoversEach = 4, 13
@@ -122,6 +134,16 @@ func (a *addressScene) restart() {
 		a.move(a.routes...)
 		a.routes[0].Cut()
 		require.NoError(a.t, a.primary.Start(a.t.Context()))
+	})
+}
+
+// crashOneProcess is only for advisory locks. Locks in a table outlast such a crash, without a pause.
+func (a *addressScene) crashOneProcess() {
+	a.fail("crash of one server process, which only one holder is told of", nil, func() {
+		a.silence()
+		a.primary.(postgresServer).crashOneProcess()
+		a.move(a.routes...)
+		a.routes[0].Cut()
 	})
 }
 

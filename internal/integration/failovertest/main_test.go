@@ -43,11 +43,14 @@ type setup struct {
 	hasLeases bool // and with them Terms, Export and HoldFor
 }
 
+const postgresURL = "postgres://postgres@%s/postgres?sslmode=disable"
+
+func advisorySetup() setup { return setup{"advisory", postgresURL, newPostgres, false} }
+
 func setups() []setup {
-	const postgresURL = "postgres://postgres@%s/postgres?sslmode=disable"
 	return []setup{
 		{"redis", "redis://%s?db=0", newRedis, true},
-		{"advisory", postgresURL, newPostgres, false},
+		advisorySetup(),
 		{"postgres-table", postgresURL + "&mode=table&poll=250ms", newPostgres, true},
 		{"mariadb-table", "mysql://root@%s/test?poll=250ms", newMariaDB, true},
 	}

@@ -4,6 +4,7 @@ package failovertest
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"strconv"
 	"strings"
@@ -133,6 +134,27 @@ func (p postgresServer) query(statement string) (text string) {
 	defer conn.Close(ctx)
 	require.NoError(p.t, conn.QueryRow(ctx, statement).Scan(&text))
 	return text
+}
+
+// crashOneProcess kills one server process, as the kernel does for lack of memory. The server then ends all sessions
+// and recovers, within the same main process. crashOneProcess returns when the server accepts connections again.
+func (p postgresServer) crashOneProcess() {
+	ctx := testContext(p.t)
+	connect := func() *pgx.Conn {
+		conn, err := pgx.Connect(ctx, p.URL())
+		require.NoError(p.t, err)
+		p.t.Cleanup(func() { _ = conn.Close(ctx) })
+		return conn
+	}
+	victim := connect()
+	bystander := connect()
+	_, err := victim.Exec(ctx, fmt.Sprintf("copy (select) to program 'kill -9 %d'", victim.PgConn().PID()))
+	require.Error(p.t, err)
+	await(p.t, "the server has ended all sessions", func() bool { return bystander.Ping(ctx) != nil })
+	await(p.t, "the server has recovered", func() bool {
+		conn, err := pgx.Connect(ctx, p.URL())
+		return err == nil && conn.Close(ctx) == nil
+	})
 }
 
 func (p postgresServer) replicate(addr string) {

@@ -65,7 +65,8 @@ func (a *Address) Read(ctx context.Context) (driver.Sighting, error) {
 	}
 	defer c.Close()
 	marker, now, err := c.ReadMarker(ctx)
-	return driver.Sighting{Server: c.Identity, Marker: marker, Now: now}, valueError(ctx, a.Pool.Dialer, err)
+	seen := driver.Sighting{Server: c.Identity, Process: c.Postmaster, Marker: marker, Now: now}
+	return seen, valueError(ctx, a.Pool.Dialer, err)
 }
 
 // Mark implements driver.Primary. It replaces the failover marker, unless the server or the marker has changed

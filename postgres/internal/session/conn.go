@@ -41,6 +41,10 @@ type Facts struct {
 	Remedy   string  // SQL that lets this role set the sequence, or "" if it may; see advanceSQL
 	Lead     float64 // seconds by which the sequence was ahead of the server's clock
 
+	// Postmaster is the part of Identity that stays when the server restarts itself after a crash. It is "" if the
+	// server hides such restarts, so that all of Identity stays.
+	Postmaster string
+
 	// Headroom is how many more connections the server, the database and the role could take at the login before one
 	// of them was three quarters full. It is negative beyond that. See WithHeadroom.
 	Headroom int

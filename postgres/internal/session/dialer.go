@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -58,6 +59,8 @@ func (c *Config) safeSilence() time.Duration { return c.ServerTimeout * 2 / 3 }
 // A Dialer opens connections to the primary.
 type Dialer struct {
 	Config
+
+	recoveryHidden atomic.Bool // the server has refused identitySQL; see readIdentity
 
 	mu     sync.Mutex
 	newest Facts  // of the connection with the greatest timeline so far
@@ -290,7 +293,7 @@ func (d *Dialer) dial(ctx context.Context, config pgx.ConnConfig, host *pgconn.C
 		return nil, err
 	}
 	c.roundTrip = time.Since(start)
-	if err := c.identify(ctx, dialed); err != nil {
+	if err := d.identify(ctx, c, dialed); err != nil {
 		c.Close()
 		return nil, err
 	}

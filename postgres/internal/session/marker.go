@@ -20,12 +20,11 @@ func RefusePooler() error {
 
 // identify sets c.Identity, by which a failover is recognized, if Config.Identify asks for that. It refuses a
 // connection through a pooler. dialed is a time just before the connection was opened.
-func (c *Conn) identify(ctx context.Context, dialed time.Time) error {
-	if !c.config.Identify {
+func (d *Dialer) identify(ctx context.Context, c *Conn, dialed time.Time) error {
+	if !d.Identify {
 		return nil
 	}
-	const columns = 2 // the server's start time, and the age of the server process
-	row, err := c.row(ctx, identitySQL, columns)
+	row, err := d.readIdentity(ctx, c)
 	if permanent(err) {
 		return errclass.RefuseFailover("the server hides its identity: "+err.Error(), "allow pg_postmaster_start_time and pg_stat_get_activity, or fence the writes")
 	}
@@ -38,8 +37,30 @@ func (c *Conn) identify(ctx context.Context, dialed time.Time) error {
 	if c.PID != c.pg.PID() || processAge > time.Since(dialed).Seconds()+toleranceSeconds {
 		return RefusePooler()
 	}
-	c.Identity = string(row[0])
+	started := string(row[0])
+	c.Identity = started
+	if recovery := string(row[2]); recovery != "" {
+		c.Identity += " " + recovery
+		c.Postmaster = started
+	}
 	return nil
+}
+
+// readIdentity returns the row of identitySQL. A hosted server may refuse to show its last recovery. The dialer
+// then does without, and asks no more, because the server logs each refusal.
+func (d *Dialer) readIdentity(ctx context.Context, c *Conn) ([][]byte, error) {
+	const columns = 3
+	if !d.recoveryHidden.Load() {
+		row, err := c.row(ctx, identitySQL, columns)
+		if !permanent(err) {
+			return row, err
+		}
+	}
+	row, err := c.row(ctx, identityWithoutRecoverySQL, columns)
+	if err == nil {
+		d.recoveryHidden.Store(true)
+	}
+	return row, err
 }
 
 // ReadMarker returns the failover marker, which is empty if there is no table, and the time of the server.
