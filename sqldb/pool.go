@@ -208,7 +208,7 @@ func (p *pool) wait(ctx context.Context) (*borrowedConn, error) {
 	case <-ctx.Done():
 		err := p.exhausted() // That says more than the error of ctx.
 		if err == nil {
-			err = fmt.Errorf("waiting for a connection to the database: %w", ctx.Err())
+			err = fmt.Errorf("no connection to the database: %w", ctx.Err())
 		}
 		p.mu.Lock()
 		p.serve(req, nil, err)
