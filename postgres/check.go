@@ -104,7 +104,7 @@ func (h *healthCheck) checkFailover(ctx context.Context, c *session.Conn, d *ses
 	}
 	if h.failover != nil && c.Postmaster == "" {
 		h.Advice = append(h.Advice, fmt.Sprintf("this role cannot call pg_last_wal_replay_lsn, so %v does not notice when the server restarts itself after a crash; "+
-			"allow that function, or use mode=table in all processes", core.Option("Failover")))
+			"allow that function and restart all processes, or use mode=table in all of them", core.Option("Failover")))
 	}
 	return h.failover.Check(ctx, &h.Report)
 }
