@@ -143,6 +143,8 @@ func ed25519Request() *tls.CertificateRequestInfo {
 func FuzzParams(f *testing.F) {
 	f.Add("host=ours sslcert='a b' sslkey=c password=sslkey=d")
 	f.Add("postgres://ours/db?sslcert=a+b&options=-c%20x&sslkey=c")
+	f.Add("postgres://ours/db?sslcert=a&options=ends%20with &sslkey")
+	f.Add("postgres://ours/db?ssl%63ert=a&sslkey=c")
 	f.Fuzz(func(t *testing.T, dsn string) {
 		want := paramsOf(dsn)
 		if !want.Has("sslcert") || !want.Has("sslkey") {

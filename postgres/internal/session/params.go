@@ -42,15 +42,25 @@ func ParseKeywords(dsn string) (params url.Values, ok bool) {
 // paramsOf returns the parameters of a connection string of either form, each with its last value. The result is nil
 // for malformed pairs.
 func paramsOf(dsn string) url.Values {
-	dsn = strings.TrimSpace(dsn)
-	if dsn != "" && !isURL(dsn) {
-		params, _ := ParseKeywords(dsn)
+	if pairs := strings.TrimSpace(dsn); pairs != "" && !isURL(dsn) {
+		params, _ := ParseKeywords(pairs)
 		return params
 	}
 	_, query, _ := strings.Cut(dsn, "?")
-	params, _ := url.ParseQuery(strings.NewReplacer("+", "%2B", ";", "%3B").Replace(query)) // For libpq these are plain characters.
-	for name, values := range params {
-		params[name] = values[len(values)-1:]
+	return parseQuery(query)
+}
+
+// parseQuery returns the parameters in the query of a URL, each with its last value. It leaves out malformed pairs.
+// As in libpq, "+" and ";" are plain characters, and spaces around a name or a value count only if they are encoded.
+func parseQuery(query string) url.Values {
+	params := make(url.Values)
+	for pair := range strings.SplitSeq(query, "&") {
+		rawName, rawValue, _ := strings.Cut(pair, "=")
+		name, nameErr := url.PathUnescape(strings.Trim(rawName, " "))
+		value, valueErr := url.PathUnescape(strings.Trim(rawValue, " "))
+		if pair != "" && nameErr == nil && valueErr == nil {
+			params.Set(name, value)
+		}
 	}
 	return params
 }
@@ -71,8 +81,7 @@ func withEmptyParams(dsn string, names ...string) string {
 	// Versions of pgx differ in which value of a URL counts, so the others are removed.
 	address, query, _ := strings.Cut(dsn, "?")
 	others := slices.DeleteFunc(strings.Split(query, "&"), func(pair string) bool {
-		name, _, _ := strings.Cut(pair, "=")
-		return pair == "" || slices.Contains(names, name)
+		return pair == "" || slices.ContainsFunc(names, parseQuery(pair).Has) // A name may be percent-encoded.
 	})
 	empty := strings.Join(names, "=&") + "="
 	return address + "?" + strings.Join(append([]string{empty}, others...), "&")
