@@ -203,7 +203,9 @@ func TestNightlyCompatibleServers(t *testing.T) {
 		"valkey":  func(t *testing.T) string { return testenv.NewRedis(t, testenv.RedisConfig{Valkey: true}).URL() },
 		"kvrocks": func(t *testing.T) string { return "redis://" + testenv.NewKvrocks(t).Addr() },
 		"SeaweedFS": func(t *testing.T) string {
-			return "s3://" + testenv.CloudUser + ":" + testenv.CloudSecret + "@locks/?region=" + testenv.CloudRegion + "&endpoint=http://" + testenv.NewSeaweedFS(t, "locks").Addr()
+			addr := testenv.NewSeaweedFS(t, seaweedBucket).Addr()
+			requireOneWinnerOfEachRace(t, seaweedURL(addr))
+			return seaweedURL(orderWrites(t, addr))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
