@@ -86,7 +86,8 @@ func TestATryEndsWhenTheLockedRecordShowsAHolder(t *testing.T) {
 		if _, err := openBareLock(t, store).Claim(t.Context()); !errors.Is(err, core.ErrNotAcquired) {
 			t.Errorf("the try returned %v", err)
 		}
-		store.expect(t, "the try", "read swap read lock")
+		synctest.Wait() // The failed swap may have taken effect, so one more read in the background looks for its entry.
+		store.expect(t, "the try and its cleanup", "read swap read lock read")
 	})
 }
 
