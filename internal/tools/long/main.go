@@ -71,6 +71,11 @@ const passed = "passed"
 func (r *runner) path(name string) string { return filepath.Join(".cache", "long", r.state, name) }
 
 func (r *runner) run(ctx context.Context, parts []string) (err error) {
+	lock, err := lockCheckout()
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
 	if r.state, err = release.State("."); err != nil {
 		return err
 	}
@@ -93,6 +98,28 @@ func (r *runner) run(ctx context.Context, parts []string) (err error) {
 		return fmt.Errorf("%d of %d parts have failed; see %s", len(r.failed), len(parts), strings.Join(r.failed, " "))
 	}
 	return nil
+}
+
+var errAnotherRun = errors.New("another run is under way in this checkout; wait for its end, or interrupt it")
+
+// lockCheckout keeps a second run out until the file is closed. The parts of two runs would take each other's CPU.
+// A part that must run alone then fails, and its failure is kept.
+func lockCheckout() (*os.File, error) {
+	if err := os.MkdirAll(".cache", 0o755); err != nil {
+		return nil, err
+	}
+	lock, err := os.Create(filepath.Join(".cache", "long.lock"))
+	if err != nil {
+		return nil, err
+	}
+	err = syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
+	if errors.Is(err, syscall.EWOULDBLOCK) {
+		err = errAnotherRun
+	}
+	if err != nil {
+		return nil, errors.Join(err, lock.Close())
+	}
+	return lock, nil
 }
 
 // runLanes runs the lanes side by side, with only those of their parts that are wanted. An error interrupts all lanes.

@@ -83,6 +83,23 @@ func TestLanesRunSideBySideAndBeforeTheOtherParts(t *testing.T) {
 	require.Equal(t, "bad 27001000\nwriter\ngood 27001000\n", read(t, ".cache/ran"))
 }
 
+func TestASecondRunIsRefusedUntilTheFirstHasEnded(t *testing.T) {
+	enterRepository(t)
+	require.NoError(t, os.Mkdir(".cache", 0o700))
+	require.NoError(t, syscall.Mkfifo(".cache/pipe", 0o600))
+	first := make(chan error, 1)
+	go func() { first <- onDay(t, 1).run(t.Context(), []string{"reader"}) }()
+	pipe, err := os.OpenFile(".cache/pipe", os.O_WRONLY, 0) // This returns once the part reads.
+	require.NoError(t, err)
+	second := onDay(t, 1).run(t.Context(), []string{"good"})
+	require.NoError(t, pipe.Close())
+	require.NoError(t, <-first)
+	require.ErrorIs(t, second, errAnotherRun)
+
+	require.NoError(t, onDay(t, 1).run(t.Context(), []string{"other"}))
+	require.Equal(t, "other 27001000\n", read(t, ".cache/ran"))
+}
+
 func TestAChangeOfTheCodeStopsAllLanes(t *testing.T) {
 	enterRepository(t)
 	r := onDay(t, 1)
