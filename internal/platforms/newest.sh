@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs a command in a scratch workspace that has the newest version of each driver that this Go accepts.
-# It asks the module proxy, so its result depends on the day. make newest calls this script.
+# Runs a command in a scratch workspace that has the newest version of each driver that this Go accepts
+# and the module proxy serves. So its result depends on the day. make newest calls this script.
 #
 #	newest.sh 'redis postgres' github.com/lib/pq go test ./redis/...
 #
@@ -18,16 +18,30 @@ drivers() {
 	sed 's/^require //' "$1/go.mod" | awk '$2 ~ /^v[0-9]/ && $1 !~ /distlock-go/ && !/indirect/ {print $1}'
 }
 
-# require DRIVER: makes the scratch module require the newest release that does not need a newer Go, and prints it.
+# get DRIVER@RELEASE: makes the scratch module require the release, and downloads the modules that the release requires.
+# go get alone downloads only what the driver's top package imports.
+get() {
+	go get "$1" || return
+	go mod graph | awk -v release="$1" '$1 == release && $2 !~ /^(go|toolchain)@/ {print $2}' | xargs go mod download "$1"
+}
+
+# require DRIVER: makes the scratch module require the newest release that can be used, and prints it.
+# A proxy that holds new versions back can list a release, and refuse a module that the release requires.
 require() {
 	local releases release refusal
 	releases=$(go list -mod=mod -m -versions -f '{{join .Versions "\n"}}' "$1" | awk '/^v[0-9.]+$/' | sort -rV)
+	cp go.mod go.mod.before
 	for release in ${releases:-latest}; do # A module without releases has only its latest commit.
-		if refusal=$(go get "$1@$release" 2>&1); then
+		if refusal=$(get "$1@$release" 2>&1); then
 			echo "newest $1 $release"
 			return
 		fi
-		[[ $refusal == *'requires go >='* ]] || break
+		cp go.mod.before go.mod
+		case $refusal in
+		*'requires go >='*) echo "not tested: $1 $release needs a newer Go" ;;
+		*'403 Forbidden'*) echo "not tested: the module proxy refuses $1 $release, or a module that it requires" ;;
+		*) break ;;
+		esac
 	done
 	echo "no version of $1 can be used: $refusal" >&2
 	return 1
