@@ -38,6 +38,7 @@ type node struct {
 	lastSlowReply   atomic.Int64              // the value of replies at the last slow reply
 	slowRoundTrip   atomic.Int64              // how long that reply took, in ns
 	spareConns      bool                      // the client's pool is large enough for direct calls
+	poolShare       poolShare                 // limits the requests that are no renewals
 
 	mu          sync.Mutex
 	inFlight    int       // pipelines
@@ -62,6 +63,7 @@ func newNode(open context.Context, client *goredis.Client, cfg *Config, wg *sync
 		Config: cfg, wg: wg, open: open, client: client, maxFirstTimeout: defaultFirstTimeout(client, cfg),
 		untimed:    sync.OnceValue(func() *goredis.Client { return client.WithTimeout(0) }),
 		spareConns: hasSpareConns(client) && cfg.Timeout > 2*directTimeout,
+		poolShare:  newPoolShare(client),
 		wakeWorker: make(chan struct{}), window: window{size: targetPipelines},
 	}
 	n.drained.L = &n.mu

@@ -51,3 +51,15 @@ func (n *node) sendParked() (replaced bool) {
 	n.execute(batch, func() {})
 	return true
 }
+
+// sendParkedAfterLateReply is for a request whose reply no longer counts, so that no worker calls sendParked. Its
+// connection is free all the same, and works. When a server has just become slow, most replies are of this kind, and a
+// renewal that waited for a timely one would outlast its lease.
+func (n *node) sendParkedAfterLateReply() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if batch := n.parked; len(batch) > 0 {
+		n.parked = nil
+		n.wg.Go(func() { n.execute(batch, func() {}) })
+	}
+}
