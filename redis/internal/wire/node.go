@@ -31,7 +31,7 @@ type node struct {
 	roundTrip       atomic.Int64              // how long the last request with a reply took, in ns; 0: there was none
 	slowUntil       atomic.Pointer[time.Time] // see isSlow
 	replies         atomic.Int64              // how many requests have had a reply
-	silentUntil     atomic.Pointer[time.Time] // see Deployment.isSilent
+	silentUntil     atomic.Pointer[time.Time] // see isSilent
 	lingering       atomic.Int64              // requests in flight that may outlast their timeout
 	unresponsive    atomic.Bool               // the server has not replied lately, not on new connections either
 	sentSources     sync.Map                  // its keys are of type *Script; see addSources
@@ -88,23 +88,6 @@ func (n *node) viaCluster(c *Call) bool {
 	return n.cluster != nil && !n.OwnsClient && c.routingKey() != "" && !c.toMaster
 }
 
-// exec sends a request, and reports whether the server has replied. The reply may count until end.
-func (n *node) exec(ctx context.Context, r *request, end time.Time) (replied bool) {
-	if n.cluster != nil {
-		replies := n.replies.Load()
-		// A silent master may have been replaced, which only a reload of the hash slots can show.
-		timer := time.AfterFunc(n.silenceLimit(), func() { n.reloadWhileSilent(ctx, end, replies) })
-		defer timer.Stop()
-	}
-	sent := time.Now()
-	r.exec(ctx)
-	if r.err != nil && !IsServerError(r.err) {
-		return false
-	}
-	n.recordRoundTrip(time.Since(sent))
-	return true
-}
-
 // reloadWhileSilent keeps the hash slots up to date until end, unless the request of ctx ends or the node has more
 // replies than given.
 func (n *node) reloadWhileSilent(ctx context.Context, end time.Time, replies int64) {
@@ -113,6 +96,13 @@ func (n *node) reloadWhileSilent(ctx context.Context, end time.Time, replies int
 		n.cluster.hashSlots.start()
 		silent = driver.Sleep(ctx, n.Timeout/2) == nil && n.replies.Load() == replies
 	}
+}
+
+// isSilent reports whether a node of a cluster has lately left a request without a reply for too long, and has not replied
+// since. The verdict expires, because the node may get no further request by which it could show that it is back.
+func (n *node) isSilent() bool {
+	until := n.silentUntil.Load()
+	return until != nil && time.Now().Before(*until)
 }
 
 // quickAgain is how many quick replies in a row end a slow time. A busy process reads some replies promptly by chance.

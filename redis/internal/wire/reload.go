@@ -27,8 +27,8 @@ const (
 // so the next one asks another node meanwhile. They go on when one has succeeded, because the
 // failover may come later, and because a slow reload may overwrite newer slots.
 //
-// Since 9.24 the driver merges reloads that overlap. Our own client therefore has a [skipWhileSilent]
-// hook. The user's client may learn of a failover up to its ReadTimeout later.
+// Since 9.24 the driver merges reloads that overlap. Our own client therefore has a [reloadHook].
+// The user's client may learn of a failover up to its ReadTimeout later.
 type reloader struct {
 	cluster  *goredis.ClusterClient
 	duration time.Duration   // for which the reloads go on after start
@@ -104,30 +104,45 @@ func (r *reloader) close() {
 	r.wg.Wait()
 }
 
-// errSilentNode is the reply that a skipWhileSilent gives in place of its node.
+// errSilentNode is the reply that a reloadHook gives in place of its node.
 var errSilentNode = errors.New("the node is not replying")
 
-// A skipWhileSilent is the hook of one node of our own cluster client. While the node is silent, the hook refuses
-// questions about the cluster, so that a reload goes on to the next node at once.
-type skipWhileSilent struct {
+// A reloadHook is the hook of one node of our own cluster client. It handles the questions about the cluster:
+//
+//   - While the node is silent, the hook refuses them, so that a reload goes on to the next node at once.
+//   - So it does while the node's replies come after the driver's ReadTimeout. Each question would fail, and close a connection.
+//   - Otherwise they wait for the node's [poolShare], because overlapping reloads would leave no connection for a renewal.
+type reloadHook struct {
 	cluster weak.Pointer[Deployment] // A timer of the driver keeps the hook for a minute after Close, which must not keep the provider.
 	client  *goredis.Client          // of the node
 }
 
 // DialHook implements goredis.Hook.
-func (skipWhileSilent) DialHook(next goredis.DialHook) goredis.DialHook { return next }
+func (reloadHook) DialHook(next goredis.DialHook) goredis.DialHook { return next }
 
 // ProcessPipelineHook implements goredis.Hook.
-func (skipWhileSilent) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+func (reloadHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
 	return next
 }
 
 // ProcessHook implements goredis.Hook.
-func (h skipWhileSilent) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
+func (h reloadHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 	return func(ctx context.Context, cmd goredis.Cmder) error {
-		if d := h.cluster.Value(); d != nil && cmd.Name() == "cluster" && d.isSilent(h.client) {
+		d := h.cluster.Value()
+		if d == nil || cmd.Name() != "cluster" {
+			return next(ctx, cmd)
+		}
+		n := d.existingNode(h.client)
+		if n == nil {
+			return next(ctx, cmd)
+		}
+		if n.isSilent() || n.isSlowerThan(h.client.Options().ReadTimeout) {
 			return errSilentNode
 		}
+		if err := n.poolShare.acquire(ctx, h.client.Options().PoolTimeout); err != nil {
+			return err
+		}
+		defer n.poolShare.release()
 		return next(ctx, cmd)
 	}
 }
