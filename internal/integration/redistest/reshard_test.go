@@ -4,6 +4,8 @@ package redistest
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -194,6 +196,7 @@ func migrate(t testing.TB, masters []*testenv.Redis, hashSlot int) *migration {
 		m.masters = append(m.masters, c)
 		m.ids[c] = c.ClusterMyID(context.Background()).Val()
 	}
+	require.Eventually(t, m.mastersAgree, hangLimit, tick, "the masters agree on their epochs and hash slots")
 	for _, s := range m.masters[0].ClusterSlots(context.Background()).Val() {
 		for i, c := range m.masters {
 			if s.Start <= hashSlot && hashSlot <= s.End && s.Nodes[0].Addr == c.Options().Addr {
@@ -207,6 +210,30 @@ func migrate(t testing.TB, masters []*testenv.Redis, hashSlot int) *migration {
 	m.do(m.target, "cluster", "setslot", hashSlot, "importing", m.ids[m.owner])
 	m.do(m.owner, "cluster", "setslot", hashSlot, "migrating", m.ids[m.target])
 	return m
+}
+
+// mastersAgree reports whether all masters know the same epochs and owners of hash slots.
+//
+// After a move, Redis 6.0 announces the new owner's epoch only with its next heartbeat. Until then, a heartbeat of the
+// former owner that was in flight makes a third master believe that the hash slot has moved back.
+func (m *migration) mastersAgree() bool {
+	views := make(map[string]bool)
+	for _, c := range m.masters {
+		nodes, err := c.ClusterNodes(context.Background()).Result()
+		if err != nil {
+			return false
+		}
+		var view []string
+		for line := range strings.Lines(nodes) {
+			fields := strings.Fields(line) // ID, address, flags, master, ping, pong, epoch, link, hash slots…
+			if len(fields) > 8 {
+				view = append(view, fmt.Sprint(fields[0], " ", fields[6], fields[8:]))
+			}
+		}
+		slices.Sort(view)
+		views[fmt.Sprint(view)] = true
+	}
+	return len(views) == 1
 }
 
 func (m *migration) do(c *goredis.Client, args ...any) {
