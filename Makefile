@@ -106,12 +106,13 @@ PROCESSORS := test-arm64 test-386 test-s390x
 # Three lanes run side by side. The parts of two lanes mostly wait. The first has all their conformance suites,
 # which need too much CPU to run beside each other. Both begin with a fault test, which should meet no compiler.
 LANE_1 := torture-clouds versions-redis versions-postgres oldest newest nightly-sql nightly-integration
-LANE_2 := torture-clusters nightly-upgrades nightly-upgrades-backends nightly-failovers nightly-released
+LANE_2 := torture-clusters nightly-upgrades nightly-upgrades-backends nightly-released
 # No real time matters to the third lane, so it gets the CPU that the others leave.
 COMPUTING := nightly-simulations schedules year-alerts year model cross apidiff
-# The other parts then run alone. A finding of fuzz is a new file, which ends the run. So that part is last.
-ALONE := torture-small torture-tables nightly-libraries nightly-clouds nightly-clusters nightly-alerts nightly-tool nightly-servers \
-	nightly-hosts mutants defects defects-torture test-otherunix test-windows $(PROCESSORS) packaging packaging-binaries fuzz
+# The other parts then run alone. nightly-failovers is among them because its logins time out on a busy machine.
+# A finding of fuzz is a new file, which ends the run. So that part is last.
+ALONE := torture-small torture-tables nightly-failovers nightly-libraries nightly-clouds nightly-clusters nightly-alerts nightly-tool \
+	nightly-servers nightly-hosts mutants defects defects-torture test-otherunix test-windows $(PROCESSORS) packaging packaging-binaries fuzz
 ALL_LONG := $(LANE_1) $(LANE_2) $(COMPUTING) $(ALONE)
 LONG ?= $(ALL_LONG)
 
