@@ -95,8 +95,10 @@ type Server struct {
 	CloseNext atomic.Bool  // close the connection of the next other command, before its reply
 	Reply     atomic.Value // a string: its reply to anything else; default: an error
 	Slots     atomic.Value // a string: its reply to CLUSTER SLOTS; default: as to anything else
+	Delay     atomic.Int64 // before each reply after the handshake, in nanoseconds
 	Pings     atomic.Int64
 	Others    atomic.Int64
+	SlotsSent atomic.Int64 // how many of the others were answered with Slots
 	conns     sync.WaitGroup
 }
 
@@ -176,11 +178,16 @@ func (srv *Server) serve(c net.Conn) {
 				reply = fixed
 			}
 			if slots, ok := srv.Slots.Load().(string); ok && last == "slots" {
+				srv.SlotsSent.Add(1)
 				reply = slots
 			}
 		}
-		if !srv.Mute.Load() && !lost || name == "hello" || name == "client" {
-			_, _ = io.WriteString(c, reply)
+		if name != "hello" && name != "client" {
+			if srv.Mute.Load() || lost {
+				continue
+			}
+			time.Sleep(time.Duration(srv.Delay.Load()))
 		}
+		_, _ = io.WriteString(c, reply)
 	}
 }

@@ -36,6 +36,8 @@ type reloader struct {
 	stop     context.CancelFunc
 	inFlight chan struct{} // has an element for each reload in flight
 	took     atomic.Int64  // the duration of the last reload that no other has overtaken, in nanoseconds
+	hasHooks bool          // each node has a reloadHook
+	asked    atomic.Int64  // how many questions those hooks have let through
 	wg       sync.WaitGroup
 
 	mu    sync.Mutex
@@ -80,7 +82,11 @@ func (r *reloader) run() {
 func (r *reloader) reload() {
 	began := time.Now()
 	before := r.took.Load()
-	if r.cluster.ForEachMaster(r.ctx, func(context.Context, *goredis.Client) error { return nil }) == nil {
+	asked := r.asked.Load()
+	err := r.cluster.ForEachMaster(r.ctx, func(context.Context, *goredis.Client) error { return nil })
+	// If the hooks pass over all nodes, the driver returns at once and without an error, however slow the cluster is.
+	askedNoNode := r.hasHooks && r.asked.Load() == asked
+	if err == nil && !askedNoNode {
 		r.took.CompareAndSwap(before, int64(time.Since(began)))
 	}
 	<-r.inFlight
@@ -110,8 +116,9 @@ var errSilentNode = errors.New("the node is not replying")
 // A reloadHook is the hook of one node of our own cluster client. It handles the questions about the cluster:
 //
 //   - While the node is silent, the hook refuses them, so that a reload goes on to the next node at once.
-//   - So it does while the node's replies come after the driver's ReadTimeout. Each question would fail, and close a connection.
 //   - Otherwise they wait for the node's [poolShare], because overlapping reloads would leave no connection for a renewal.
+//
+// A node that is only slow is still asked: it may have recovered, and may be the only node that knows of a change.
 type reloadHook struct {
 	cluster weak.Pointer[Deployment] // A timer of the driver keeps the hook for a minute after Close, which must not keep the provider.
 	client  *goredis.Client          // of the node
@@ -133,11 +140,12 @@ func (h reloadHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 			return next(ctx, cmd)
 		}
 		n := d.existingNode(h.client)
+		if n != nil && n.isSilent() {
+			return errSilentNode
+		}
+		d.hashSlots.asked.Add(1)
 		if n == nil {
 			return next(ctx, cmd)
-		}
-		if n.isSilent() || n.isSlowerThan(h.client.Options().ReadTimeout) {
-			return errSilentNode
 		}
 		if err := n.poolShare.acquire(ctx, h.client.Options().PoolTimeout); err != nil {
 			return err

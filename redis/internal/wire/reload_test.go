@@ -119,42 +119,87 @@ func TestSlotsAreReloadedWhileAMasterIsSilent(t *testing.T) {
 	}
 }
 
-// Of two masters, one is silent for a while. It is back later, but gets no call by which it could show that. Then the
+// halves returns the reply to CLUSTER SLOTS if the masters with these ports have the lower and the upper half.
+func halves(lower, upper int) string {
+	const hashSlots = "*3\r\n:%d\r\n:%d\r\n*2\r\n$9\r\n127.0.0.1\r\n:%d\r\n"
+	return "*2\r\n" + fmt.Sprintf(hashSlots, 0, 8191, lower) + fmt.Sprintf(hashSlots, 8192, 16383, upper)
+}
+
+// Of two masters, one is silent or slow for a while. It is back later, but gets no call by which it could show that. Then the
 // other master stops replying and loses its hash slots, which only the first one can tell. So a reload must ask it again.
-func TestAMasterThatWasSilentIsAskedForHashSlotsAgain(t *testing.T) {
+func TestAMasterThatHasRecoveredIsAskedForHashSlotsAgain(t *testing.T) {
 	const (
 		firstPort, secondPort = 1, 2
 		lowKey, highKey       = "b", "key" // in the hash slots 3300 and 12539
 	)
-	// halves returns the reply to CLUSTER SLOTS if the masters with these ports have the lower and the upper half.
-	halves := func(lower, upper int) string {
-		const hashSlots = "*3\r\n:%d\r\n:%d\r\n*2\r\n$9\r\n127.0.0.1\r\n:%d\r\n"
-		return "*2\r\n" + fmt.Sprintf(hashSlots, 0, 8191, lower) + fmt.Sprintf(hashSlots, 8192, 16383, upper)
+	faults := map[string]func(*testing.T, *Deployment, *testserver.Server){
+		"silent": func(t *testing.T, d *Deployment, first *testserver.Server) {
+			first.Mute.Store(true)
+			_ = d.Call(t.Context(), d.Plain(lowKey, "get", lowKey))
+			first.Mute.Store(false)
+			time.Sleep(3 * d.Timeout) // A master counts as silent for two timeouts after its last request.
+		},
+		"slower than the read timeout": func(t *testing.T, d *Deployment, _ *testserver.Server) {
+			_ = d.Call(t.Context(), d.Plain(lowKey, "get", lowKey))
+			client := d.Master(lowKey).(*goredis.Client)
+			d.existingNode(client).recordRoundTrip(client.Options().ReadTimeout + time.Second)
+		},
 	}
+	for name, fault := range faults {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				first := new(testserver.Server)
+				second := new(testserver.Server)
+				first.Slots.Store(halves(firstPort, secondPort))
+				second.Slots.Store(halves(firstPort, secondPort))
+				d, closeCluster := newOwnCluster(t, first, second)
+				defer closeCluster()
+				_ = d.Call(t.Context(), d.Plain(highKey, "get", highKey)) // The client learns the hash slots.
+				synctest.Wait()
+
+				fault(t, d, first)
+				synctest.Wait() // The first call to a master reloads the hash slots.
+				if d.Master(highKey) == d.Master(lowKey) {
+					t.Fatal("the keys have the same master before the failover")
+				}
+
+				second.Mute.Store(true)
+				first.Slots.Store(halves(firstPort, firstPort))
+				d.Send(d.Plain(highKey, "get", highKey))
+				time.Sleep(silenceLimit + 2*reloadInterval)
+				if d.Master(highKey) != d.Master(lowKey) {
+					t.Error("the new master is not known")
+				}
+			})
+		})
+	}
+}
+
+// The only master is slow, so it counts as silent for a part of each round trip. The reloads that pass over it must not
+// make the next ones come sooner, or they would take the connections of the calls. (Since 9.24 the driver limits them too.)
+func TestASlowClusterGetsAboutOneReloadForEachRoundTrip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		first := new(testserver.Server)
-		second := new(testserver.Server)
-		first.Slots.Store(halves(firstPort, secondPort))
-		second.Slots.Store(halves(firstPort, secondPort))
-		d, closeCluster := newOwnCluster(t, first, second)
+		const (
+			delay      = 1600 * time.Millisecond
+			roundTrips = 200
+		)
+		master := new(testserver.Server)
+		master.Slots.Store(halves(1, 1))
+		d, closeCluster := newOwnCluster(t, master, nil)
+		defer time.Sleep(delay) // The server's goroutines end after their last reply.
 		defer closeCluster()
-		_ = d.Call(t.Context(), d.Plain(highKey, "get", highKey)) // The client learns the hash slots.
-		synctest.Wait()
+		_ = d.Call(t.Context(), d.Plain("key", "ping")) // The client learns the hash slots.
 
-		first.Mute.Store(true)
-		_ = d.Call(t.Context(), d.Plain(lowKey, "get", lowKey))
-		first.Mute.Store(false)
-		time.Sleep(3 * d.Timeout) // A master counts as silent for two timeouts after its last request.
-		if d.Master(highKey) == d.Master(lowKey) {
-			t.Fatal("the keys have the same master before the failover")
+		master.Delay.Store(int64(delay))
+		for end := time.Now().Add(roundTrips * delay); time.Now().Before(end); {
+			if err := d.Call(t.Context(), d.Plain("key", "ping")); err != nil {
+				t.Errorf("a call has failed: %v", err)
+			}
+			time.Sleep(3 * delay / 4) // Calls and reloads must not fall into step.
 		}
-
-		second.Mute.Store(true)
-		first.Slots.Store(halves(firstPort, firstPort))
-		d.Send(d.Plain(highKey, "get", highKey))
-		time.Sleep(silenceLimit + 2*reloadInterval)
-		if d.Master(highKey) != d.Master(lowKey) {
-			t.Error("the new master is not known")
+		// The first reloads overlap, because none of them has shown the delay yet.
+		if reloads := master.SlotsSent.Load(); reloads > roundTrips+maxReloads {
+			t.Errorf("%d reloads in the time of %d round trips", reloads, roundTrips)
 		}
 	})
 }

@@ -126,31 +126,3 @@ func TestReloadsLeaveConnectionsForRenewals(t *testing.T) {
 		}
 	})
 }
-
-// The driver would give up the question before the reply, and close a connection that the renewals need.
-func TestAMasterThatIsSlowerThanTheReadTimeoutIsNotAskedForHashSlots(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		d, master, closeCluster := newKnownCluster(t)
-		defer closeCluster()
-		client := d.Master("key").(*goredis.Client)
-		isAsked := func() bool {
-			before := master.Others.Load()
-			client.Do(t.Context(), "cluster", "slots")
-			return master.Others.Load() > before
-		}
-		readTimeout := client.Options().ReadTimeout
-
-		d.existingNode(client).recordRoundTrip(readTimeout - time.Second)
-		if !isAsked() {
-			t.Error("a master that replies in time is not asked")
-		}
-		d.existingNode(client).recordRoundTrip(readTimeout + time.Second)
-		if isAsked() {
-			t.Error("a master that replies too late is asked")
-		}
-		time.Sleep(3 * d.Timeout) // A server counts as slow for two timeouts.
-		if !isAsked() {
-			t.Error("a master that was slow long ago is not asked")
-		}
-	})
-}
