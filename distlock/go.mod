@@ -3,11 +3,11 @@ module github.com/distlock/distlock-go/distlock
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270105195600-2ccfff9a804e
-	github.com/distlock/distlock-go/file v0.0.0-20270105195600-2ccfff9a804e
-	github.com/distlock/distlock-go/postgres v0.0.0-20270105195600-2ccfff9a804e
-	github.com/distlock/distlock-go/redis v0.0.0-20270105195600-2ccfff9a804e
-	github.com/distlock/distlock-go/sqldb v0.0.0-20270105195600-2ccfff9a804e
+	github.com/distlock/distlock-go/core v0.0.0-20270105211909-1d4377dd53bb
+	github.com/distlock/distlock-go/file v0.0.0-20270105211909-1d4377dd53bb
+	github.com/distlock/distlock-go/postgres v0.0.0-20270105211909-1d4377dd53bb
+	github.com/distlock/distlock-go/redis v0.0.0-20270105211909-1d4377dd53bb
+	github.com/distlock/distlock-go/sqldb v0.0.0-20270105211909-1d4377dd53bb
 	github.com/jackc/pgx/v5 v5.7.4
 )
 

@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/etcd
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270105195600-2ccfff9a804e
+	github.com/distlock/distlock-go/core v0.0.0-20270105211909-1d4377dd53bb
 	go.etcd.io/etcd/api/v3 v3.6.5
 	go.etcd.io/etcd/client/v3 v3.6.5
 	go.uber.org/zap v1.27.0

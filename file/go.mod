@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270105195600-2ccfff9a804e
+	github.com/distlock/distlock-go/core v0.0.0-20270105211909-1d4377dd53bb
 	golang.org/x/sys v0.30.0
 )

@@ -4,6 +4,6 @@ go 1.26.0
 
 require (
 	cloud.google.com/go/compute/metadata v0.3.0
-	github.com/distlock/distlock-go/core v0.0.0-20270105195600-2ccfff9a804e
+	github.com/distlock/distlock-go/core v0.0.0-20270105211909-1d4377dd53bb
 	golang.org/x/oauth2 v0.27.0
 )

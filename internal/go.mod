@@ -3,9 +3,9 @@ module github.com/distlock/distlock-go/internal
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270105195600-2ccfff9a804e
-	github.com/distlock/distlock-go/file v0.0.0-20270105195600-2ccfff9a804e
-	github.com/distlock/distlock-go/postgres v0.0.0-20270105195600-2ccfff9a804e
+	github.com/distlock/distlock-go/core v0.0.0-20270105211909-1d4377dd53bb
+	github.com/distlock/distlock-go/file v0.0.0-20270105211909-1d4377dd53bb
+	github.com/distlock/distlock-go/postgres v0.0.0-20270105211909-1d4377dd53bb
 	github.com/gofrs/flock v0.13.2
 	github.com/jackc/pgx/v5 v5.14.1
 	github.com/moby/moby/api v1.57.1
@@ -22,7 +22,7 @@ require (
 require (
 	github.com/anishathalye/porcupine v1.3.1
 	github.com/bsm/redislock v0.9.4
-	github.com/distlock/distlock-go/distlock v0.0.0-20270105195600-2ccfff9a804e
+	github.com/distlock/distlock-go/distlock v0.0.0-20270105211909-1d4377dd53bb
 	github.com/go-redsync/redsync/v4 v4.18.1
 	github.com/redis/rueidis v1.0.79
 )
@@ -34,18 +34,18 @@ require (
 	github.com/aws/aws-sdk-go-v2/service/sso v1.41.3
 	github.com/aws/aws-sdk-go-v2/service/ssooidc v1.46.3
 	github.com/aws/aws-sdk-go-v2/service/sts v1.57.3
-	github.com/distlock/distlock-go/adapters/cron v0.0.0-20270105195600-2ccfff9a804e
-	github.com/distlock/distlock-go/adapters/gocron v0.0.0-20270105195600-2ccfff9a804e
-	github.com/distlock/distlock-go/adapters/goose v0.0.0-20270105195600-2ccfff9a804e
-	github.com/distlock/distlock-go/adapters/migrate v0.0.0-20270105195600-2ccfff9a804e
-	github.com/distlock/distlock-go/azblob v0.0.0-20270105195600-2ccfff9a804e
-	github.com/distlock/distlock-go/distlock/all v0.0.0-20270105195600-2ccfff9a804e
-	github.com/distlock/distlock-go/dynamodb v0.0.0-20270105195600-2ccfff9a804e
-	github.com/distlock/distlock-go/etcd v0.0.0-20270105195600-2ccfff9a804e
-	github.com/distlock/distlock-go/gcs v0.0.0-20270105195600-2ccfff9a804e
-	github.com/distlock/distlock-go/kubernetes v0.0.0-20270105195600-2ccfff9a804e
-	github.com/distlock/distlock-go/mongodb v0.0.0-20270105195600-2ccfff9a804e
-	github.com/distlock/distlock-go/s3 v0.0.0-20270105195600-2ccfff9a804e
+	github.com/distlock/distlock-go/adapters/cron v0.0.0-20270105211909-1d4377dd53bb
+	github.com/distlock/distlock-go/adapters/gocron v0.0.0-20270105211909-1d4377dd53bb
+	github.com/distlock/distlock-go/adapters/goose v0.0.0-20270105211909-1d4377dd53bb
+	github.com/distlock/distlock-go/adapters/migrate v0.0.0-20270105211909-1d4377dd53bb
+	github.com/distlock/distlock-go/azblob v0.0.0-20270105211909-1d4377dd53bb
+	github.com/distlock/distlock-go/distlock/all v0.0.0-20270105211909-1d4377dd53bb
+	github.com/distlock/distlock-go/dynamodb v0.0.0-20270105211909-1d4377dd53bb
+	github.com/distlock/distlock-go/etcd v0.0.0-20270105211909-1d4377dd53bb
+	github.com/distlock/distlock-go/gcs v0.0.0-20270105211909-1d4377dd53bb
+	github.com/distlock/distlock-go/kubernetes v0.0.0-20270105211909-1d4377dd53bb
+	github.com/distlock/distlock-go/mongodb v0.0.0-20270105211909-1d4377dd53bb
+	github.com/distlock/distlock-go/s3 v0.0.0-20270105211909-1d4377dd53bb
 	github.com/go-sql-driver/mysql v1.11.0
 	github.com/lib/pq v1.12.3
 	github.com/prometheus/client_golang v1.25.0
@@ -153,9 +153,9 @@ require (
 	github.com/containerd/log v0.2.0 // indirect
 	github.com/containerd/platforms v0.2.1 // indirect
 	github.com/cpuguy83/dockercfg v0.3.2 // indirect
-	github.com/distlock/distlock-go/adapters/otel v0.0.0-20270105195600-2ccfff9a804e
-	github.com/distlock/distlock-go/redis v0.0.0-20270105195600-2ccfff9a804e
-	github.com/distlock/distlock-go/sqldb v0.0.0-20270105195600-2ccfff9a804e
+	github.com/distlock/distlock-go/adapters/otel v0.0.0-20270105211909-1d4377dd53bb
+	github.com/distlock/distlock-go/redis v0.0.0-20270105211909-1d4377dd53bb
+	github.com/distlock/distlock-go/sqldb v0.0.0-20270105211909-1d4377dd53bb
 	github.com/distribution/reference v0.6.0 // indirect
 	github.com/docker/go-connections v0.8.2 // indirect
 	github.com/docker/go-units v0.5.0 // indirect

@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/adapters/gocron
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270105195600-2ccfff9a804e
+	github.com/distlock/distlock-go/core v0.0.0-20270105211909-1d4377dd53bb
 	github.com/go-co-op/gocron/v2 v2.21.2
 	github.com/google/uuid v1.6.0
 	github.com/jonboulle/clockwork v0.5.0

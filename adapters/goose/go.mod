@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/adapters/goose
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270105195600-2ccfff9a804e
+	github.com/distlock/distlock-go/core v0.0.0-20270105211909-1d4377dd53bb
 	github.com/pressly/goose/v3 v3.24.2
 )
 
