@@ -148,12 +148,10 @@ RELEASED    := TestNightlyReleasedTests
 EVERYWHERE  := TestNightlyRollingUpgradeOnEveryBackend
 
 # Tests in virtual time use all the CPU that they get, so no server runs beside them.
-# The race detector of Go 1.26 can crash if two threads run the virtual timers of one test (go.dev/issue/78156). In a
-# crowd of goroutines that cannot be avoided, so each package gets one thread. The detector finds races all the same.
 nightly-simulations:
-	@$(MAKE) test-nightly PKG='$(filter $(SIMULATIONS),$(WITH_NIGHTLY))' NEED=none PARTFLAGS='-cpu 1'
-	@$(MAKE) test-simulated PARTFLAGS='-race -cpu 1'
-	@$(MAKE) schedules PARTFLAGS='-race -cpu 1' SCHEDULES=80
+	@$(MAKE) test-nightly PKG='$(filter $(SIMULATIONS),$(WITH_NIGHTLY))' NEED=none
+	@$(MAKE) test-simulated PARTFLAGS=-race
+	@$(MAKE) schedules PARTFLAGS=-race SCHEDULES=80
 
 # Each suite has dozens of processes. Beside other suites, a process gets too little CPU to finish a request in time.
 nightly-libraries:
@@ -350,7 +348,7 @@ apidiff: ## Compare the API with that of each release
 	@go run ./internal/tools/apidiff $(RELEASES)
 
 vulncheck: ## Look for known vulnerabilities
-	go run golang.org/x/vuln/cmd/govulncheck@v1.9.0 $(PUBLISHED:=/...)
+	go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 $(PUBLISHED:=/...)
 
 # --- For main and releases. Nothing here pushes.
 

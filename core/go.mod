@@ -1,3 +1,3 @@
 module github.com/distlock/distlock-go/core
 
-go 1.26
+go 1.27.0

@@ -1,6 +1,6 @@
 module github.com/distlock/distlock-go/examples
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/distlock/distlock-go/adapters/otel v0.0.0-20270105211909-1d4377dd53bb

@@ -1,6 +1,6 @@
 module github.com/distlock/distlock-go/gcs
 
-go 1.26.0
+go 1.27.0
 
 require (
 	cloud.google.com/go/compute/metadata v0.3.0

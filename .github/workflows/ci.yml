@@ -33,7 +33,7 @@ jobs:
           ssh-key: ${{ secrets.PIN_KEY }} # If that is empty, the token is used.
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
-          go-version: "1.26" # as for the job that checks the result
+          go-version: "1.27" # as for the job that checks the result
           cache-dependency-path: "**/go.sum"
       - id: pin
         run: |
@@ -52,7 +52,7 @@ jobs:
     with:
       command: .ci/run
       ref: ${{ needs.pin.outputs.commit }}
-      go: "1.26" # the oldest that is supported; the nightly jobs have the newest
+      go: "1.27" # the oldest that is supported; the nightly jobs have the newest
       minutes: 60
 
   # What needs no server runs on the systems that have locks of their own. These jobs have never

@@ -26,9 +26,7 @@ func (b *Backoff) Next() time.Duration {
 func (b *Backoff) Reset() { b.next = 0 }
 
 // Sleep waits for d, or returns ctx.Err() as soon as ctx ends.
-//
-// If d is not positive, Sleep sets no timer. In a testing/synctest bubble, timers that are already due can
-// crash the race detector of Go 1.26 (go.dev/issue/78156).
+// If d is not positive, Sleep sets no timer, and returns ctx.Err() at once.
 func Sleep(ctx context.Context, d time.Duration) error {
 	if d <= 0 {
 		return ctx.Err()

@@ -3,7 +3,6 @@ package driver
 import (
 	"context"
 	"errors"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -50,8 +49,7 @@ func TestBackoffOfOneNanosecond(t *testing.T) {
 	}
 }
 
-// Sleep sets no timer for a zero duration, because a timer that is already due can crash the race detector of
-// Go 1.26 in virtual time. A timer allocates, so the test counts allocations.
+// A timer allocates, so the test counts allocations.
 func TestSleepOfZeroSetsNoTimer(t *testing.T) {
 	ctx := t.Context()
 	allocations := testing.AllocsPerRun(1000, func() {
@@ -62,26 +60,6 @@ func TestSleepOfZeroSetsNoTimer(t *testing.T) {
 	if allocations != 0 {
 		t.Errorf("a sleep of zero makes %v allocations, want none", allocations)
 	}
-}
-
-// Many goroutines can call Sleep with a zero duration in virtual time. If Sleep set a timer for each call, this
-// test would crash the race detector of Go 1.26.
-func TestSleepOfZeroInManyGoroutines(t *testing.T) {
-	const goroutines, sleepsEach = 8, 50000 // many, because the crash is rare
-	synctest.Test(t, func(t *testing.T) {
-		var wg sync.WaitGroup
-		for range goroutines {
-			wg.Go(func() {
-				for range sleepsEach {
-					if err := Sleep(t.Context(), 0); err != nil {
-						t.Errorf("Sleep: %v, want nil", err)
-						return
-					}
-				}
-			})
-		}
-		wg.Wait()
-	})
 }
 
 // Sleep reports a context that has ended, even if there is no time left to sleep.

@@ -141,7 +141,7 @@ func (w *waiter) sleepWhileHeld(ctx context.Context, pause time.Duration) (maxAg
 	if eventBringsGrant := w.hasEntry && w.isWatching(); !eventBringsGrant {
 		pause = w.limitByDeadline(pause)
 	}
-	if pause <= 0 { // A timer of no length can crash the race detector in tests; see driver.Sleep.
+	if pause <= 0 { // The next look is due now.
 		return 0
 	}
 	timer := time.NewTimer(pause)
@@ -166,7 +166,7 @@ func (w *waiter) sleepWhileHeld(ctx context.Context, pause time.Duration) (maxAg
 // up to which the next look may use a cached record.
 func (w *waiter) sleepAfterError(ctx context.Context, pause time.Duration) (maxAge time.Duration) {
 	pause = w.limitByDeadline(pause)
-	if pause <= 0 { // A timer of no length can crash the race detector in tests; see driver.Sleep.
+	if pause <= 0 { // The next look is due now.
 		return 0
 	}
 	timer := time.NewTimer(pause)

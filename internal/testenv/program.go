@@ -42,8 +42,8 @@ var nodeProduct = product{
 	tools:        []string{"npm"},
 	binVar:       "DISTLOCK_NODE_BIN",
 	searchDirs:   []string{"/opt/homebrew/bin", "/usr/local/bin"},
-	condaPackage: "nodejs=22.22.3", // That of Debian 12 is too old.
-	installHint:  "put node 20 or later and npm into PATH, or set DISTLOCK_NODE_BIN",
+	condaPackage: "nodejs=26.10.0", // That of Debian 12 is too old.
+	installHint:  "put node 26 or later and npm into PATH, or set DISTLOCK_NODE_BIN",
 }
 
 // StartProgram finds or installs a server, starts it, and returns when it is ready. The caller must Close it.

@@ -196,7 +196,7 @@ func (s *Scheduler) run(sleep time.Duration) {
 	timer := time.NewTimer(sleep)
 	defer timer.Stop()
 	for {
-		// Reading a timer that is already due can crash the race detector in tests; see driver.Sleep.
+		// A lease that is already due needs no wait.
 		if sleep > 0 {
 			select {
 			case <-timer.C:

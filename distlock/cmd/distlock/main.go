@@ -1,3 +1,7 @@
+// On macOS and Windows, Go would stop trusting the system's certificates if SSL_CERT_FILE or SSL_CERT_DIR is set.
+// Users set these for other programs, and the released tool has always ignored them there.
+//go:debug x509sslcertoverrideplatform=0
+
 // Command distlock runs a command while it holds a lock, and shows who holds
 // what.
 //

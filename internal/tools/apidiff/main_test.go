@@ -27,10 +27,10 @@ func TestPlantedBreaksFail(t *testing.T) {
 		return run("rev-parse", "HEAD")
 	}
 	run("init")
-	put("go.work", "go 1.26\nuse ./core\nuse ./file\n")
-	put("core/go.mod", "module example.com/core\ngo 1.26\n")
+	put("go.work", "go 1.27\nuse ./core\nuse ./file\n")
+	put("core/go.mod", "module example.com/core\ngo 1.27\n")
 	put("core/internal/hidden.go", "package internal\nvar Hidden int")
-	put("file/go.mod", "module example.com/file\ngo 1.26\n")
+	put("file/go.mod", "module example.com/file\ngo 1.27\n")
 	put("file/file.go", "package file")
 	first := commit("var First int")
 	run("tag", "core/v0.9.0")
@@ -45,7 +45,7 @@ func TestPlantedBreaksFail(t *testing.T) {
 	require.ErrorContains(t, check(root, []string{"0123abcd"}, t.Output()), "--unshallow", "a missing release does not pass")
 
 	put("core/core.go", "package core\nvar Tagged string")
-	put("go.work", "go 1.26\nuse ./core\n")
+	put("go.work", "go 1.27\nuse ./core\n")
 	err := check(root, nil, t.Output())
 	require.ErrorContains(t, err, "incompatible with core/v0.10.0: ")
 	require.ErrorContains(t, err, "Tagged: changed from int to string")

@@ -17,13 +17,13 @@ func putEvidence(t *testing.T, root string, lastCells ...string) string {
 			page += "| " + name + " | " + cells + "2026-01-01, A |\n"
 		}
 	}
-	page += "\nMachine A: 2 cores, linux, go1.26.8.\n<!-- end -->\n"
+	page += "\nMachine A: 2 cores, linux, go1.27.5.\n<!-- end -->\n"
 	put(t, root, evidencePage, page)
 	return page
 }
 
 func TestWhichChangesOutdateResults(t *testing.T) {
-	const fileMod = "module " + address + "/file\n\ngo 1.26\n\nreplace " + address + "/core => ../core\n"
+	const fileMod = "module " + address + "/file\n\ngo 1.27\n\nreplace " + address + "/core => ../core\n"
 	for name, c := range map[string]struct {
 		file, text          string // Without a text, the file is removed.
 		longTests, evidence bool   // what the change outdates
@@ -34,7 +34,7 @@ func TestWhichChangesOutdateResults(t *testing.T) {
 		"a new script":       {"core/take.lua", "return 1\n", true, true},
 		"a dependency":       {"file/go.mod", fileMod + "require example.com/driver v1.0.0\n", true, true},
 		"a newer driver":     {"examples/go.mod", "module " + address + "/examples\n\nrequire example.com/driver v1.1.0\n", true, true},
-		"the workspace":      {"go.work", "go 1.26\n\ngodebug panicnil=1\n\nuse (\n\t./core\n\t./file\n\t./examples\n)\n", true, true},
+		"the workspace":      {"go.work", "go 1.27\n\ngodebug panicnil=1\n\nuse (\n\t./core\n\t./file\n\t./examples\n)\n", true, true},
 		"a binary's flags":   {".goreleaser.yaml", "env: [CGO_ENABLED=1]\n", true, true},
 		"a test":             {"core/core_test.go", "package core\n", true, false},
 		"test data":          {"core/testdata/a", "a", true, false},

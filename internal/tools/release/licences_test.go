@@ -12,7 +12,7 @@ func TestLicences(t *testing.T) {
 	t.Setenv("GOWORK", "off")
 	root := t.TempDir()
 	for name, text := range map[string]string{
-		"go.mod":                    "module example.com/tool\n\ngo 1.26\n\nrequire example.com/lib v1.2.3\n\nreplace example.com/lib => ./lib\n",
+		"go.mod":                    "module example.com/tool\n\ngo 1.27\n\nrequire example.com/lib v1.2.3\n\nreplace example.com/lib => ./lib\n",
 		"LICENSE":                   "our own terms",
 		"main.go":                   "package main\n\nimport _ \"example.com/lib\"\n\nfunc main() {}\n",
 		"main_windows.go":           "package main\n\nimport _ \"example.com/lib/copied/console\"\n",

@@ -40,7 +40,7 @@ const driver = "example.com/driver"
 
 // publishDriver puts a version of driver into the folder of a module proxy.
 func publishDriver(proxy, version string) error {
-	mod := &fstest.MapFile{Data: []byte("module " + driver + "\n\ngo 1.26\n")}
+	mod := &fstest.MapFile{Data: []byte("module " + driver + "\n\ngo 1.27\n")}
 	var packed bytes.Buffer
 	w := zip.NewWriter(&packed)
 	file, err := w.Create(driver + "@" + version + "/driver.go")
@@ -78,7 +78,7 @@ func get(t *testing.T, root string, modules ...string) {
 	require.NoError(t, err)
 	defer clone.Close()
 	dir := t.TempDir()
-	put(t, dir, "go.mod", "module example.com/stranger\n\ngo 1.26\n")
+	put(t, dir, "go.mod", "module example.com/stranger\n\ngo 1.27\n")
 	for _, m := range modules {
 		put(t, dir, m+".go", "package stranger\n\nimport _ \""+address+"/"+m+"\"\n")
 	}
@@ -103,7 +103,7 @@ func TestPin(t *testing.T) {
 	require.ErrorContains(t, Pin(root, t.Output()), "commit core/more/more.go")
 
 	// A module joins, which no go.mod requires yet: the workspace builds it all the same.
-	put(t, root, "sqldb/go.mod", "module "+address+"/sqldb\n\ngo 1.26\n")
+	put(t, root, "sqldb/go.mod", "module "+address+"/sqldb\n\ngo 1.27\n")
 	put(t, root, "sqldb/sqldb.go", "package sqldb\n\nimport _ \""+address+"/core/more\"\n")
 	put(t, root, "file/file.go", "package file\n\nimport _ \""+address+"/sqldb\"\n")
 	work, err := os.ReadFile(filepath.Join(root, "go.work"))

@@ -14,12 +14,12 @@ func repository(t *testing.T) string {
 	t.Helper()
 	root := t.TempDir()
 	for name, text := range map[string]string{
-		"go.work":          "go 1.26\n\nuse (\n\t./core\n\t./file\n\t./examples\n)\n",
-		"core/go.mod":      "module " + address + "/core\n\ngo 1.26\n",
+		"go.work":          "go 1.27\n\nuse (\n\t./core\n\t./file\n\t./examples\n)\n",
+		"core/go.mod":      "module " + address + "/core\n\ngo 1.27\n",
 		"core/core.go":     "package core\n",
-		"file/go.mod":      "module " + address + "/file\n\ngo 1.26\n\nrequire " + address + "/core v0.0.0\n\nreplace " + address + "/core => ../core\n",
+		"file/go.mod":      "module " + address + "/file\n\ngo 1.27\n\nrequire " + address + "/core v0.0.0\n\nreplace " + address + "/core => ../core\n",
 		"file/file.go":     "package file\n\nimport _ \"" + address + "/core\"\n",
-		"examples/go.mod":  "module " + address + "/examples\n\ngo 1.26\n\nrequire " + address + "/file v0.0.0\n",
+		"examples/go.mod":  "module " + address + "/examples\n\ngo 1.27\n\nrequire " + address + "/file v0.0.0\n",
 		"examples/main.go": "package main\n\nimport _ \"" + address + "/file\"\n\nfunc main() {}\n",
 		"CHANGELOG.md":     "# Changelog\n\n## [Unreleased]\n\n- later\n\n## [0.2.0] - 2026-11-23\n\n### Added\n\n- locks\n\n## [0.1.0]\n",
 	} {

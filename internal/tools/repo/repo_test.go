@@ -106,8 +106,8 @@ func TestModules(t *testing.T) {
 		if m.Module.Path != modulePath+module {
 			t.Errorf("%s/go.mod: module %s, want %s", module, m.Module.Path, modulePath+module)
 		}
-		if m.Go != "1.26" && m.Go != "1.26.0" {
-			t.Errorf("%s/go.mod: go %s, want 1.26", module, m.Go)
+		if m.Go != "1.27.0" {
+			t.Errorf("%s/go.mod: go %s, want 1.27.0", module, m.Go)
 		}
 		for _, r := range m.Replace {
 			t.Errorf("%s/go.mod replaces %s, so nobody could install it: siblings are replaced in go.work, by make pin", module, r.Old.Path)

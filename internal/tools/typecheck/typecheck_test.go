@@ -12,7 +12,7 @@ func TestCheck(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	for name, text := range map[string]string{
-		"go.mod":       "module example.com/m\n\ngo 1.26\n",
+		"go.mod":       "module example.com/m\n\ngo 1.27\n",
 		"m.go":         "package m\n\nconst Big int = 1 << 40\n",
 		"m_windows.go": "package m\n\nvar Here = nowhere\n",
 		"m_test.go":    "package m\n\nvar _ string = Big\n",

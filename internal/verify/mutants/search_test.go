@@ -40,7 +40,7 @@ func module(t *testing.T, source, test string) string {
 	t.Setenv("GOWORK", "off")
 	dir := t.TempDir()
 	for name, text := range map[string]string{
-		"go.mod":      "module example.com/m\n\ngo 1.26\n",
+		"go.mod":      "module example.com/m\n\ngo 1.27\n",
 		"m/m.go":      "package m\n" + source,
 		"m/m_test.go": "package m\n\nimport \"testing\"\n\n" + test,
 	} {
