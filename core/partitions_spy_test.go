@@ -127,16 +127,14 @@ func (g *spiedGroup) recordFor(d time.Duration) {
 	g.mu.Lock()
 	g.lines = nil
 	g.mu.Unlock()
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 // recordAfter forgets the lines so far, calls f, and waits.
 func (g *spiedGroup) recordAfter(f func(), d time.Duration) {
 	g.recordFor(0)
 	f()
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 // expectRecorded requires so many lines with that text.

@@ -249,8 +249,7 @@ func TestPoolWithoutALimitReservesOnlyWhileTheServerIsSlow(t *testing.T) {
 		} {
 			server.reply = step.reply
 			wantReply(t, s)
-			time.Sleep(spareTime) // After these 2 s, a connection that is merely idle has gone back.
-			synctest.Wait()
+			synctest.Sleep(spareTime) // After these 2 s, a connection that is merely idle has gone back.
 			if kept := db.Stats().InUse; kept != step.wantKept {
 				t.Errorf("after a reply in %v the store keeps %d connections, want %d", step.reply, kept, step.wantKept)
 			}

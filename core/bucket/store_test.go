@@ -171,8 +171,7 @@ func TestServerThatIgnoresConditionsIsRefused(t *testing.T) {
 				if _, err := lock.Acquire(t.Context()); !errors.Is(err, errors.ErrUnsupported) || !strings.Contains(err.Error(), reason) {
 					t.Errorf("%s, interval %v: %v", defect, interval, err)
 				}
-				time.Sleep(refusalMemory / 2)
-				synctest.Wait()
+				synctest.Sleep(refusalMemory / 2)
 				lasting := proofOf(s.objects[s.store(t, "a").prover.path]).Refused
 				if n := s.count("") - s.count("proof"); n != 0 {
 					t.Errorf("%s: %d objects are left", defect, n)

@@ -244,8 +244,7 @@ func TestTheWaitLoop(t *testing.T) {
 		notifier := newWakingClaimer(f, "a") // It accepts the subscription, but sends nothing.
 		startAcquire(t.Context(), f.engine(t, nil).NewLock("a", notifier))
 
-		time.Sleep(heldFor)
-		synctest.Wait()
+		synctest.Sleep(heldFor)
 		if requests[0] != 0 || requests[1] != 0 || requests[2] > firstPause {
 			t.Errorf("requests at %v, want two at once and the third within %v", requests, firstPause)
 		}
@@ -263,8 +262,7 @@ func TestANotificationEndsTheWait(t *testing.T) {
 		holder := acquire(t, f.lock(f.engine(t, nil), "a"))
 		notifier := newWakingClaimer(f, "a")
 		result := startAcquire(t.Context(), f.engine(t, nil).NewLock("a", notifier))
-		time.Sleep(10 * time.Second) // The pauses between the waiter's polls grow to their limit of 1 s.
-		synctest.Wait()
+		synctest.Sleep(10 * time.Second) // The pauses between the waiter's polls grow to their limit of 1 s.
 
 		released := time.Now()
 		holder.Release(t.Context())
@@ -285,8 +283,7 @@ func TestMissedEventOnlyDelaysTheWakeUp(t *testing.T) {
 		holder := acquire(t, f.lock(f.engine(t, nil), "a"))
 		granted := make(chan core.Handle)
 		go func() { granted <- acquire(t, f.lock(f.engine(t, nil), "a")) }()
-		time.Sleep(time.Minute) // The waiter's pauses grow to their limit.
-		synctest.Wait()
+		synctest.Sleep(time.Minute) // The waiter's pauses grow to their limit.
 
 		holder.Release(t.Context())
 		released := time.Now()
@@ -321,8 +318,7 @@ func TestOnlyTheHeadOfTheLocalQueueAsksTheServer(t *testing.T) {
 		}
 
 		// Neither the waiters nor a try ask the server.
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		synctest.Sleep(time.Minute)
 		wantSame(t, "requests of the waiters", requests.Load(), 0)
 		_, err := f.lock(e, "a").TryAcquire(t.Context())
 		wantError(t, "TryAcquire", err, core.ErrNotAcquired)
@@ -350,8 +346,7 @@ func TestBackgroundReleaseIsRetriedUntilItSucceeds(t *testing.T) {
 			}
 			return nil
 		})
-		time.Sleep(time.Minute) // far beyond the 10 s for which the engine retries by default
-		synctest.Wait()
+		synctest.Sleep(time.Minute) // far beyond the 10 s for which the engine retries by default
 		wantSame(t, "calls of the release", calls, failures+1)
 		wantSame(t, "the number of events", len(events), 0)
 	})

@@ -71,8 +71,7 @@ func TestInterruptedReleaseContinuesInTheBackground(t *testing.T) {
 			t.Fatal("the fake released the lock although it did not reply")
 		}
 
-		time.Sleep(leaseDuration - timeout) // until the lease of 10 s ends, after which a request would be of no use
-		synctest.Wait()
+		synctest.Sleep(leaseDuration - timeout) // until the lease of 10 s ends, after which a request would be of no use
 		if f.releases < 2 {
 			t.Errorf("the backend got %d releases, want the caller's and at least one more", f.releases)
 		}
@@ -275,8 +274,7 @@ func TestEvents(t *testing.T) {
 		}
 
 		// The holder releases the lock right after its first renewal.
-		time.Sleep(firstRenewal - waitTimeout)
-		synctest.Wait()
+		synctest.Sleep(firstRenewal - waitTimeout)
 		first.Release(t.Context())
 		want = append(want,
 			core.Event{Type: core.EventRenewed, Token: firstToken},

@@ -4,7 +4,6 @@ import (
 	"context"
 	"testing"
 	"testing/synctest"
-	"time"
 )
 
 // A streamingBackend is a fakeBackend that implements StreamingRenewer.
@@ -27,12 +26,10 @@ func TestOverdueRenewalIsAStallUntilItsReply(t *testing.T) {
 		e := f.engine(t, func(cfg *Config) { cfg.Renewer = streamingBackend{f} })
 		h := acquire(t, f.lock(e, "a"))
 
-		time.Sleep(firstRenewal + overdueAfter)
-		synctest.Wait()
+		synctest.Sleep(firstRenewal + overdueAfter)
 		wantSame(t, "Stalled while the reply is overdue", e.Activity().Stalled(), overdueAfter)
 
-		time.Sleep(replyTime - overdueAfter)
-		synctest.Wait()
+		synctest.Sleep(replyTime - overdueAfter)
 		wantSame(t, "Stalled after the reply", e.Activity().Stalled(), 0)
 		wantSame(t, "the error of Release", h.Release(t.Context()), nil)
 	})

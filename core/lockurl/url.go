@@ -140,8 +140,8 @@ func goAddress(s string) []string {
 
 // parseAuthority parses user, password and hosts.
 func (u *URL) parseAuthority(s string) error {
-	if i := strings.LastIndexByte(s, '@'); i >= 0 {
-		name, password, hasPassword := strings.Cut(s[:i], ":")
+	if login, hosts, hasLogin := strings.CutLast(s, "@"); hasLogin {
+		name, password, hasPassword := strings.Cut(login, ":")
 		name, err1 := url.PathUnescape(name)
 		password, err2 := url.PathUnescape(password)
 		if err1 != nil || err2 != nil {
@@ -151,7 +151,7 @@ func (u *URL) parseAuthority(s string) error {
 		if hasPassword {
 			u.User = url.UserPassword(name, password)
 		}
-		s = s[i+1:]
+		s = hosts
 	}
 	if s == "" {
 		return nil

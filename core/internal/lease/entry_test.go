@@ -19,8 +19,7 @@ func TestRenewalIsDueAfterAThirdOfTheLease(t *testing.T) {
 		var s server
 		sched := newScheduler(t, &s, nil)
 		sched.Add(newHolder(), time.Now(), leaseDuration)
-		time.Sleep(3*leaseDuration - time.Second)
-		synctest.Wait()
+		synctest.Sleep(3*leaseDuration - time.Second)
 		var want []time.Duration
 		for n := range 8 {
 			want = append(want, time.Duration(n+1)*(leaseDuration/3))
@@ -130,8 +129,7 @@ func TestRemoveAfterAClockJump(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		ahead.Store(int64(3 * time.Second))
-		time.Sleep(time.Second / 2)
-		synctest.Wait()
+		synctest.Sleep(time.Second / 2)
 		for _, e := range ends {
 			if !sched.Passed(e) {
 				t.Fatal("a lease that the clock jump should have ended is still valid")
@@ -142,8 +140,7 @@ func TestRemoveAfterAClockJump(t *testing.T) {
 		for _, e := range stays[:3] {
 			sched.Remove(e)
 		}
-		time.Sleep(3 * leaseDuration)
-		synctest.Wait()
+		synctest.Sleep(3 * leaseDuration)
 		seen := map[lease.Holder]bool{}
 		for _, batch := range s.batches {
 			for _, h := range batch {
@@ -192,8 +189,7 @@ func TestEarlierLeaseWakesTheScheduler(t *testing.T) {
 		time.Sleep(time.Second)
 		short := newHolder()
 		sched.Add(short, time.Now(), leaseDuration/5)
-		time.Sleep(confirmDelay)
-		synctest.Wait()
+		synctest.Sleep(confirmDelay)
 		if !slices.Equal(s.renewed, []time.Duration{time.Second + confirmDelay}) || !slices.Equal(s.batches[0], []lease.Holder{short}) {
 			t.Errorf("renewals were sent after %v, want one, only for the short lease", s.renewed)
 		}

@@ -20,8 +20,7 @@ func TestUnresponsiveServerDelaysNoOther(t *testing.T) {
 			f.addMany(1, "silent")
 			g, e := f.add("a", leaseDuration/5)
 			all = append(all, g)
-			time.Sleep(confirmDelay + rtt)
-			synctest.Wait()
+			synctest.Sleep(confirmDelay + rtt)
 			if until := f.sched.Until(e).Sub(g.start); until < trustedLease {
 				t.Fatalf("a grant lasts for %v after a round trip, and is not confirmed", until)
 			}
@@ -78,8 +77,7 @@ func TestCallsAreBoundedForEachServer(t *testing.T) {
 		f.silent = func(*clusterHolder) bool { return true }
 		began := time.Now()
 		all := f.addMany(50, "a", "b")
-		time.Sleep(2 * leaseDuration)
-		synctest.Wait()
+		synctest.Sleep(2 * leaseDuration)
 		for _, server := range []any{"a", "b"} {
 			if n := f.most[server]; n != 4 {
 				t.Errorf("%d calls to a server hung at once, want 4", n)
@@ -143,8 +141,7 @@ func TestGrantsHaveTheirOwnBatches(t *testing.T) {
 		silent, _ := f.addUnplaced("silent")
 		time.Sleep(leaseDuration/3 - confirmDelay)
 		grant, e := f.add(nil, leaseDuration/5)
-		time.Sleep(confirmDelay) // Both are due now.
-		synctest.Wait()
+		synctest.Sleep(confirmDelay) // Both are due now.
 		if until := f.sched.Until(e).Sub(grant.start); until != confirmDelay+trustedLease {
 			t.Errorf("the grant lasts for %v, and is not confirmed", until)
 		}
@@ -153,8 +150,7 @@ func TestGrantsHaveTheirOwnBatches(t *testing.T) {
 		time.Sleep(leaseDuration/3 - time.Nanosecond)
 		calls := f.sent(grant) + f.sent(other)
 		before := f.callCount()
-		time.Sleep(time.Nanosecond)
-		synctest.Wait()
+		synctest.Sleep(time.Nanosecond)
 		if g, o := f.sent(grant), f.sent(other); calls != 1 || g != 2 || o != 1 || f.callCount() != before+1 {
 			t.Errorf("the grant was sent %d times and a lease that is due with it %d times, in %d calls", g, o, f.callCount()-before)
 		}
@@ -212,8 +208,7 @@ func TestWaitingLeaseCanBeRemovedAndInherited(t *testing.T) {
 		}
 		removed, e := f.addUnplaced("a")
 		passed, from := f.addUnplaced("a")
-		time.Sleep(leaseDuration/3 + time.Millisecond)
-		synctest.Wait()
+		synctest.Sleep(leaseDuration/3 + time.Millisecond)
 		successor := &clusterHolder{holder: newHolder(), cluster: f}
 		f.sched.Remove(e)
 		f.sched.Inherit(successor, from)
@@ -252,8 +247,7 @@ func TestLeasesJoinSmallBatchesEarly(t *testing.T) {
 				}
 				time.Sleep(c.later)
 				last, _ := f.add(c.server, leaseDuration)
-				time.Sleep(due + time.Second)
-				synctest.Wait()
+				synctest.Sleep(due + time.Second)
 				if want := []time.Duration{c.want}; !slices.Equal(last.sent, want) {
 					t.Errorf("the last lease was renewed after %v, want %v", last.sent, want)
 				}
@@ -270,8 +264,7 @@ func TestRenewedLeasesJoinEarly(t *testing.T) {
 		old, _ := f.add(nil, leaseDuration)
 		time.Sleep(due - early)
 		f.add(nil, leaseDuration)
-		time.Sleep(due + 2*early)
-		synctest.Wait()
+		synctest.Sleep(due + 2*early)
 		if want := []time.Duration{due, 2*due - early}; !slices.Equal(old.sent, want) {
 			t.Errorf("the lease was renewed after %v, want %v", old.sent, want)
 		}

@@ -30,8 +30,7 @@ func TestHolderIsWarnedOnceAfterAnotherHasLeftItsBatch(t *testing.T) {
 		time.Sleep(time.Millisecond)
 		stays := newRecordingHolder()
 		s.Add(stays, time.Now(), leaseDuration)
-		time.Sleep(leaseDuration/3 + leaseDuration/4)
-		synctest.Wait()
+		synctest.Sleep(leaseDuration/3 + leaseDuration/4)
 		if n := len(stays.results); n != 1 {
 			t.Errorf("the holder got %d warnings of one overdue call", n)
 		}
@@ -104,8 +103,7 @@ func TestWaitingLeaseIsSentOnceACallIsOverdue(t *testing.T) {
 		}
 		s.Add(newHolder(), time.Now(), leaseDuration) // The waiting lease must not stay behind one that is due later.
 		before := s.calls.Load()
-		time.Sleep(leaseDuration / 4)
-		synctest.Wait()
+		synctest.Sleep(leaseDuration / 4)
 		if after := s.calls.Load(); before != 4 || after != 5 {
 			t.Errorf("%d calls at first and %d once they were overdue, want 4 and 5", before, after)
 		}

@@ -40,8 +40,7 @@ func betweenPickAndSend(t *testing.T, then func(*lease.Scheduler, *lease.Entry),
 	sched.Add(ends, time.Now(), leaseDuration)
 	time.Sleep(trustedLease - leaseDuration/3)
 	e.Store(sched.Add(h, time.Now(), leaseDuration))
-	time.Sleep(leaseDuration / 3)
-	synctest.Wait()
+	synctest.Sleep(leaseDuration / 3)
 	if len(ends.lost) != 1 {
 		t.Fatal("the other lease has not ended")
 	}
@@ -63,8 +62,7 @@ func TestLeaseThatExpiredDuringAPauseIsNotRenewed(t *testing.T) {
 		if len(s.renewed) != 0 {
 			t.Error("the expired lease was renewed")
 		}
-		time.Sleep(10 * leaseDuration)
-		synctest.Wait()
+		synctest.Sleep(10 * leaseDuration)
 		if len(h.lost) > 1 {
 			t.Error("Lost was called twice")
 		}
@@ -79,8 +77,7 @@ func TestLeaseRemovedBeforeItsRenewalIsNotRenewed(t *testing.T) {
 			sched.Remove(e)
 			sched.Add(next, time.Now(), leaseDuration)
 		}, nil)
-		time.Sleep(leaseDuration)
-		synctest.Wait()
+		synctest.Sleep(leaseDuration)
 		if len(h.lost)+len(next.lost) != 0 {
 			t.Error("a lease was lost")
 		}

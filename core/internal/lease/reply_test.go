@@ -51,8 +51,7 @@ func TestRenewalsAreSentInOrderOfDueTime(t *testing.T) {
 				sched.Add(newHolder(), time.Now(), leaseDuration)
 				time.Sleep(c.apart)
 				sched.Add(newHolder(), time.Now(), leaseDuration)
-				time.Sleep(leaseDuration)
-				synctest.Wait()
+				synctest.Sleep(leaseDuration)
 				if len(s.renewed) < 3 || !slices.Equal(s.renewed[:3], c.want) {
 					t.Errorf("renewals were sent after %v, want %v first", s.renewed, c.want)
 				}
@@ -78,8 +77,7 @@ func TestHungRenewalsAreBounded(t *testing.T) {
 			sched.Add(newHolder(), time.Now(), leaseDuration)
 			time.Sleep(200 * time.Millisecond)
 		}
-		time.Sleep(leaseDuration)
-		synctest.Wait()
+		synctest.Sleep(leaseDuration)
 		if n := most.Load(); n != 4 {
 			t.Errorf("%d renewals were in flight, want 4", n)
 		}
@@ -118,8 +116,7 @@ func TestEachHolderGetsItsOwnResult(t *testing.T) {
 				removed = e
 			}
 		}
-		time.Sleep(leaseDuration/3 + 1)
-		synctest.Wait()
+		synctest.Sleep(leaseDuration/3 + 1)
 		for i, want := range []int{0, 0, 1, 1} {
 			if len(all[i].results) != want || len(all[i].lost) != 1-want && i == 1 || i == 0 && len(all[i].lost) != 0 {
 				t.Errorf("holder %d got %d calls of Renewed and %d of Lost", i, len(all[i].results), len(all[i].lost))
@@ -166,14 +163,12 @@ func TestIdleSchedulerRestarts(t *testing.T) {
 			h := newHolder()
 			e := sched.Add(h, time.Now(), leaseDuration)
 			before := renewals.Load()
-			time.Sleep(leaseDuration)
-			synctest.Wait()
+			synctest.Sleep(leaseDuration)
 			if renewals.Load() == before || len(h.lost) != 0 {
 				t.Fatal("a lease was not renewed after an idle period")
 			}
 			sched.Remove(e)
-			time.Sleep(2 * leaseDuration)
-			synctest.Wait()
+			synctest.Sleep(2 * leaseDuration)
 		}
 	})
 }
@@ -191,8 +186,7 @@ func TestCloseWaitsForRenewalsAndForNothingElse(t *testing.T) {
 			}
 		})
 		sched.Add(newHolder(), time.Now(), leaseDuration)
-		time.Sleep(leaseDuration/3 + time.Millisecond)
-		synctest.Wait()
+		synctest.Sleep(leaseDuration/3 + time.Millisecond)
 		began := time.Now()
 		sched.Close()
 		if !over.Load() {

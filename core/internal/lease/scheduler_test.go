@@ -45,8 +45,7 @@ func (h *holder) awaitLoss(t *testing.T, after time.Duration) error {
 	if h.after != after {
 		t.Errorf("lost after %v, want %v", h.after, after)
 	}
-	time.Sleep(10 * leaseDuration)
-	synctest.Wait()
+	synctest.Sleep(10 * leaseDuration)
 	if len(h.lost) != 0 {
 		t.Error("Lost was called twice")
 	}
@@ -115,8 +114,7 @@ func TestShortGrantIsRenewedSoonUnlessItEnds(t *testing.T) {
 		brief := sched.Add(newHolder(), time.Now(), leaseDuration/5)
 		time.Sleep(confirmDelay / 2)
 		sched.Remove(brief)
-		time.Sleep(confirmDelay / 2)
-		synctest.Wait()
+		synctest.Sleep(confirmDelay / 2)
 		if !slices.Equal(s.renewed, []time.Duration{confirmDelay}) || len(s.batches[0]) != 1 {
 			t.Fatalf("renewals of %v were sent after %v, want one after %v", s.batches, s.renewed, confirmDelay)
 		}
@@ -187,8 +185,7 @@ func TestClockJumpEndsOnlyExpiredLeases(t *testing.T) {
 			entries = append(entries, sched.Add(late[len(late)-1], time.Now(), leaseDuration))
 		}
 		ahead.Store(int64(2 * time.Second)) // It is 10 s now, past the deadline of the first five.
-		time.Sleep(time.Second)             // The scheduler has checked the leases.
-		synctest.Wait()
+		synctest.Sleep(time.Second)             // The scheduler has checked the leases.
 		for _, h := range early {
 			if len(h.lost) != 1 {
 				t.Fatal("a lease that has ended by the wall clock was not lost")
@@ -222,8 +219,7 @@ func TestInheritMovesTheLease(t *testing.T) {
 		if until := sched.Until(inherited).Sub(s.start); until != trustedLease {
 			t.Errorf("the successor's deadline is %v after the grant, want that of the grant: %v", until, trustedLease)
 		}
-		time.Sleep(10 * leaseDuration)
-		synctest.Wait()
+		synctest.Sleep(10 * leaseDuration)
 		if len(s.batches) == 0 {
 			t.Error("the successor's lease was not renewed")
 		}

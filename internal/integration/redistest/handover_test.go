@@ -59,8 +59,7 @@ func (b *busyLock) start(ctx context.Context, p *redis.Provider) <-chan core.Han
 		h, _ := p.NewLock("a").Acquire(ctx)
 		got <- h
 	}()
-	time.Sleep(simulatedTrip)
-	synctest.Wait()
+	synctest.Sleep(simulatedTrip)
 	return got
 }
 

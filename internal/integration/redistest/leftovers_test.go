@@ -313,8 +313,7 @@ func TestOnlyTheFirstSubscriptionIsGivenBack(t *testing.T) {
 		holder, _ := s.Members("distlock:{a}")
 		id, _, _ := strings.Cut(holder, "|")
 		subscriptionsAfter := func(d time.Duration) any {
-			time.Sleep(d)
-			synctest.Wait()
+			synctest.Sleep(d)
 			reply, err := s.Do("PUBSUB", "NUMSUB", "distlock:n:"+id)
 			require.NoError(t, err)
 			return reply.([]any)[1]

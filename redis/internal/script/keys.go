@@ -180,16 +180,15 @@ func (k Keyspace) StateOf(key string) (state string, ok bool) {
 // tells the kind of the object.
 func (k Keyspace) parseNamespaced(key string) (kind core.Kind, name string, ok bool) {
 	rest, inNamespace := strings.CutPrefix(key, k.Namespace+":{")
-	lastBrace := strings.LastIndexByte(rest, '}')
-	if !inNamespace || lastBrace < 0 {
+	escapedName, kindSuffix, hasBrace := strings.CutLast(rest, "}")
+	if !inNamespace || !hasBrace {
 		return "", "", false
 	}
-	escapedName := rest[:lastBrace]
 	if _, afterTag, hasTag := strings.Cut(escapedName, "}{"); hasTag {
 		escapedName = afterTag
 	}
 	for _, kind := range []core.Kind{core.KindLock, core.KindRWLock, core.KindSemaphore, KindGate} {
-		if suffix(kind) == rest[lastBrace+1:] {
+		if suffix(kind) == kindSuffix {
 			return kind, unescaper.Replace(escapedName), true
 		}
 	}

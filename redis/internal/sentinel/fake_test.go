@@ -120,8 +120,7 @@ func (n *network) connect(want string) net.Conn {
 // after lets time pass, and checks how often the master has changed so far.
 func (n *network) after(d time.Duration, moves int) {
 	n.t.Helper()
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.moves != moves {

@@ -3,7 +3,6 @@
 package child
 
 import (
-	"bytes"
 	"errors"
 	"os"
 	"slices"
@@ -47,11 +46,12 @@ func processes() []process {
 // exited is alive while it has other threads. See proc_pid_stat(5).
 func readProcess(pid int) (process, bool) {
 	stat, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
-	before, after, ok := strings.Cut(string(stat[:max(0, bytes.LastIndexByte(stat, ')'))]), " (")
+	head, tail, _ := strings.CutLast(string(stat), ")")
+	before, after, ok := strings.Cut(head, " (")
 	if err != nil || !ok || before == "" {
 		return process{}, false
 	}
-	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
+	fields := strings.Fields(tail)
 	if len(fields) < 20 {
 		return process{}, false
 	}

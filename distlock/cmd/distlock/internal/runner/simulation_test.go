@@ -125,8 +125,7 @@ func (s *site) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // after waits for d, and returns what has happened since its last call.
 func (s *site) after(d time.Duration) (runs []*simulatedRun, pings []string, log string) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer func() {
