@@ -27,7 +27,7 @@ func (p *Provider) Check(ctx context.Context) (*core.Report, error) {
 		if err := driver.CheckLocking(ctx, p.inNamespace()); err != nil {
 			return nil, err
 		}
-		check := healthCheck{conn: p.conn, Report: core.Report{Facts: make(map[string]string)}}
+		check := healthCheck{conn: p.conn, Facts: make(map[string]string)}
 		if err := check.history(ctx, p.opts.Namespace+"/"); err != nil {
 			return nil, err
 		}

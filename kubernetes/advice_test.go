@@ -69,7 +69,7 @@ func TestAdviceLeadsToALogin(t *testing.T) {
 		{ca, "wrong", "BearerToken", "the token or the client certificate in the kubeconfig"},
 		{ca, "right", "", ""},
 	} {
-		p, err := New(&rest.Config{Host: server.URL, BearerToken: step.token, TLSClientConfig: rest.TLSClientConfig{CAFile: step.ca}}, "ns", nil)
+		p, err := New(&rest.Config{Host: server.URL, BearerToken: step.token, CAFile: step.ca}, "ns", nil)
 		check(p, err, step.forNew)
 		writeClusterAndUser(t, kubeconfig, fmt.Sprintf("server: %q, certificate-authority: %q", server.URL, step.ca), "token: "+step.token)
 		p, err = Open(t.Context(), kubeconfigURL(kubeconfig), nil)

@@ -67,7 +67,7 @@ func (r reply) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 }
 
 func (b *balancer) store(t *testing.T, lease time.Duration) *Store {
-	s, err := NewStore(&rest.Config{Host: b.URL, TLSClientConfig: rest.TLSClientConfig{Insecure: true}}, "ns", &Options{Lease: lease})
+	s, err := NewStore(&rest.Config{Host: b.URL, Insecure: true}, "ns", &Options{Lease: lease})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -50,7 +50,7 @@ func newScript(t *testing.T, text string, accept func(*http.Request) bool) scrip
 	server.StartTLS()
 	t.Cleanup(server.Close)
 	dir := t.TempDir()
-	return script{dir, &rest.Config{Host: server.URL, TLSClientConfig: rest.TLSClientConfig{Insecure: true}, ExecProvider: &clientcmdapi.ExecConfig{
+	return script{dir, &rest.Config{Host: server.URL, Insecure: true, ExecProvider: &clientcmdapi.ExecConfig{
 		Command: "sh", Args: []string{"-c", `cd "$DIR"; echo >>runs; ` + text}, Env: []clientcmdapi.ExecEnvVar{{Name: "DIR", Value: dir}},
 		APIVersion: pluginVersion, InteractiveMode: clientcmdapi.NeverExecInteractiveMode,
 	}}}

@@ -14,7 +14,7 @@ func (c sqliteCodeError) Code() int   { return int(c) }
 // A process that may not create the table, such as one that only lists locks, finds none. The error gives advice that it can follow.
 func TestAdviceFitsAReader(t *testing.T) {
 	const advice = "this process creates no table; take a lock in one that does"
-	reader := &database{table: table{dialect: SQLite, create: false, named: SQLite.statements("locks", "")}}
+	reader := &database{dialect: SQLite, create: false, named: SQLite.statements("locks", "")}
 	if err := reader.explain(errNoTable); !strings.Contains(err.Error(), advice) {
 		t.Errorf("%q lacks %q", err, advice)
 	}
@@ -27,7 +27,7 @@ func TestAReaderOfSQLiteIsToldThatItMustWrite(t *testing.T) {
 		advice         = "see that the directory exists, and that this user may write to it, to the file, " +
 			"and to the files beside it that end in -wal and -shm; a process that only reads needs the same"
 	)
-	reader := &database{table: table{dialect: SQLite, create: false, named: SQLite.statements("locks", "")}}
+	reader := &database{dialect: SQLite, create: false, named: SQLite.statements("locks", "")}
 	if err := reader.explain(sqliteReadOnly); !strings.Contains(err.Error(), advice) {
 		t.Errorf("%q lacks %q", err, advice)
 	}

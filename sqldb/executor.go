@@ -59,8 +59,11 @@ func newExecutor(db *sql.DB, d Dialect, opts *Options) (*executor, error) {
 		return nil, fmt.Errorf("%w: Table is %q; it must be a name, or schema.name, of letters, digits, _, - and $", core.ErrInvalid, name)
 	}
 	e := &executor{pool: newPool(db), database: &database{
-		table: table{dialect: d, name: name, named: d.statements(quoted, ""), create: !opts.NoCreate},
-		args:  slices.Clone(opts.Args),
+		dialect: d,
+		name:    name,
+		named:   d.statements(quoted, ""),
+		create:  !opts.NoCreate,
+		args:    slices.Clone(opts.Args),
 	}}
 	if d == SQLite {
 		e.pool.direct = true

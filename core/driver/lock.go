@@ -53,7 +53,7 @@ func (m *lockMode) setRef(r *Ref) {
 }
 
 func (m *lockMode) newAttempt(ctx context.Context) *attempt {
-	a := &attempt{hold: hold{mode: cmp.Or(m.noRef, m)}}
+	a := &attempt{mode: cmp.Or(m.noRef, m)}
 	a.reasons.hold = &a.hold
 	a.reasons.request = wait.NewRequest(ctx, m.engine, retrySubject{a.mode})
 	return a

@@ -42,7 +42,7 @@ func RenewResults(errs []error) []RenewResult {
 
 // newScheduler returns the scheduler that calls the backend's Renewer.
 func (e *Engine) newScheduler() *lease.Scheduler {
-	cfg := lease.Config{Terms: lease.Terms{Duration: e.cfg.Lease, MaxHold: e.cfg.MaxHold}, Clock: e.clock, Renew: e.renew}
+	cfg := lease.Config{Duration: e.cfg.Lease, MaxHold: e.cfg.MaxHold, Clock: e.clock, Renew: e.renew}
 	if _, ok := e.cfg.Renewer.(StreamingRenewer); ok {
 		cfg.RenewEach = e.renewEach
 	}

@@ -88,7 +88,7 @@ func TestSleeperEventResetsThePollingInterval(t *testing.T) {
 			sleeps          = wokenSleep + 2        // up to the woken one, and one more
 		)
 		e := new(fakeBackend).defaultEngine(t)
-		s := &recordingSleeper{fakeSleeper: fakeSleeper{wake: make(chan struct{})}, wokenSleep: wokenSleep}
+		s := &recordingSleeper{wake: make(chan struct{}), wokenSleep: wokenSleep}
 		start := time.Now()
 		attempts := 0
 		claim, err := e.Retry(t.Context(), s, nil /* busy */, func(ctx context.Context) (Claim, error) {

@@ -17,9 +17,9 @@ var leaseMutants = []mutant{
 		name:  "exported-hold-does-not-end",
 		lease: mutantLease,
 		open: wrapLocks(func(_ core.Provider, o object) core.Lock {
-			return leaseLock{faultyLock: faultyLock{Lock: o.Lock, handle: func(h core.Handle) core.Handle {
+			return leaseLock{Lock: o.Lock, handle: func(h core.Handle) core.Handle {
 				return &faultyHandle{Handle: h, done: func() <-chan struct{} { return nil }, err: func() error { return nil }}
-			}}}
+			}}
 		}),
 		caughtBy: []string{"Exports/export-transfers-the-hold"},
 	},
@@ -27,7 +27,7 @@ var leaseMutants = []mutant{
 		name:  "hold-is-imported-twice",
 		lease: mutantLease,
 		open: wrapLocks(func(p core.Provider, o object) core.Lock {
-			return leaseLock{faultyLock: faultyLock{Lock: o.Lock}, importHold: func(ctx context.Context, text string) (core.Handle, error) {
+			return leaseLock{Lock: o.Lock, importHold: func(ctx context.Context, text string) (core.Handle, error) {
 				h, err := core.Import(ctx, o.Lock, text)
 				if errors.Is(err, core.ErrLost) {
 					return p.NewLock(rand.Text()).Acquire(ctx)
@@ -41,14 +41,14 @@ var leaseMutants = []mutant{
 		name:  "max-hold-is-ignored",
 		lease: mutantLease,
 		open: wrapLocks(func(_ core.Provider, o object) core.Lock {
-			return leaseLock{faultyLock: faultyLock{Lock: o.Lock}, terms: func(t core.Terms) core.Terms { return core.Terms{Lease: t.Lease} }}
+			return leaseLock{Lock: o.Lock, terms: func(t core.Terms) core.Terms { return core.Terms{Lease: t.Lease} }}
 		}),
 		caughtBy: []string{"Leases/max-hold-of-one-lock"},
 	},
 	{
 		name: "unsupported-terms-are-accepted",
 		open: wrapLocks(func(_ core.Provider, o object) core.Lock {
-			return leaseLock{faultyLock: faultyLock{Lock: o.Lock}, terms: func(core.Terms) core.Terms { return core.Terms{} }}
+			return leaseLock{Lock: o.Lock, terms: func(core.Terms) core.Terms { return core.Terms{} }}
 		}),
 		caughtBy: []string{"Leases/invalid-terms-are-refused"},
 	},

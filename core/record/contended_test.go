@@ -156,7 +156,7 @@ func (u *unlockable) Change(ctx context.Context, key string, f func(record.Recor
 func TestARefusedInsertIsRepeated(t *testing.T) {
 	for refusals := range int64(15) {
 		synctest.Test(t, func(t *testing.T) {
-			s := &unlockable{contended: contended{Memory: new(recordtest.Memory)}}
+			s := &unlockable{Memory: new(recordtest.Memory)}
 			s.refuse.Store(refusals)
 			h, err := open(t, s, record.Options{}).NewLock("a").TryAcquire(t.Context())
 			if err != nil || s.locks.Load() > refusals/4 {
@@ -169,7 +169,7 @@ func TestARefusedInsertIsRepeated(t *testing.T) {
 
 func TestAFailedLockIsRepeatedAfterAPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &unlockable{contended: contended{Memory: new(recordtest.Memory)}}
+		s := &unlockable{Memory: new(recordtest.Memory)}
 		h := acquire(t, open(t, s, record.Options{}).NewLock("a"))
 		synctest.Wait()
 		s.until = time.Now().Add(time.Second)
@@ -184,7 +184,7 @@ func TestAFailedLockIsRepeatedAfterAPause(t *testing.T) {
 // A caller that gives up while the record is being locked does not cost the others of its batch that lock.
 func TestALockOutlastsACallerThatGivesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &unlockable{contended: contended{Memory: new(recordtest.Memory)}}
+		s := &unlockable{Memory: new(recordtest.Memory)}
 		permits := open(t, s, record.Options{}).NewSemaphore("a", 2)
 		release(t, acquire(t, permits))
 		synctest.Wait()

@@ -46,7 +46,7 @@ func (u *upserting) SwapFree(ctx context.Context, key string, _, next record.Rec
 
 // openUpserting returns a provider that knows the store's time.
 func openUpserting(t *testing.T, records record.Store) (*record.Provider, *upserting) {
-	store := &upserting{counter: counter{Store: records}}
+	store := &upserting{Store: records}
 	p := open(t, store, record.Options{})
 	release(t, acquire(t, p.NewLock("first")))
 	time.Sleep(2 * time.Second)
@@ -135,7 +135,7 @@ func (u tracedUpserter) SwapFree(ctx context.Context, key string, old, next reco
 	if err := u.send("free", key); err != nil {
 		return record.Record{}, false, err
 	}
-	found, done, err := (&upserting{counter: counter{Store: u.Store}}).SwapFree(ctx, key, old, next, upTo)
+	found, done, err := (&upserting{Store: u.Store}).SwapFree(ctx, key, old, next, upTo)
 	if !done && u.terse {
 		found = record.Record{}
 	}

@@ -351,7 +351,7 @@ func (r *renewCall) renewBatch(ctx context.Context, store Batcher, writers map[s
 	for i, swap := range swaps {
 		w := writers[swap.Key]
 		ren := w.batch[0].renewal // A borrowed writer has no other change.
-		reply := swapReply{Record: Record{Now: now}, done: done[i]}
+		reply := swapReply{Now: now, done: done[i]}
 		if reply.done {
 			ren.appliedAt = w.finishSwap(snaps[swap.Key], swap.Next, reply, nil).appliedAt
 			ren.markStored()

@@ -78,7 +78,7 @@ type Fault struct {
 // Start starts the servers. The caller must Close the deployment.
 func (b Backend) Start(ctx context.Context, c Config) (_ *Deployment, err error) {
 	testenv.IsolateFromClouds()
-	d := &Deployment{Endpoint: Endpoint{Access: b.Default}, url: b.URL}
+	d := &Deployment{Access: b.Default, url: b.URL}
 	if d.Dir, err = os.MkdirTemp("", "distlock-"+b.Name); err != nil {
 		return nil, err
 	}

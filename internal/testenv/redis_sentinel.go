@@ -115,7 +115,7 @@ func (s *RedisSentinel) startSentinel(ctx context.Context, cfg RedisSentinelConf
 	}
 	sentinel := new(Sentinel)
 	ping := func(ctx context.Context) error {
-		return (&Redis{Server: Server{portReservation: sentinel.portReservation}}).ping(ctx)
+		return (&Redis{portReservation: sentinel.portReservation}).ping(ctx)
 	}
 	return orNil(sentinel, sentinel.create(ctx, "sentinel", ping, func() (launcher, error) {
 		return newLauncher(loc, program{

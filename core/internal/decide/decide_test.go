@@ -69,7 +69,7 @@ func TestEarly(t *testing.T) {
 		{-time.Minute, 0, 0},
 		{hour, 0, 0},
 	} {
-		s := Start{Plan: calendar.Plan{Slot: halfPastTen.Now.Add(test.early)}}
+		s := Start{Slot: halfPastTen.Now.Add(test.early)}
 		if got := s.Early(halfPastTen, test.wait); got != test.want {
 			t.Errorf("%+v: the start waits for %v", test, got)
 		}

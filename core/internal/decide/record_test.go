@@ -18,7 +18,7 @@ func TestNewRunKeepsTheTotalsAndForgetsTheRest(t *testing.T) {
 		Failures: 2, FailedTotal: 10, MissedSince: 3, MissedTotal: 20, Entry: 5,
 	}
 	want := runrecord.Record{
-		Run:    runrecord.Run{Slot: at(10 * hour), Attempt: 1, Command: "c", Environment: "e", Missed: 4},
+		Slot: at(10 * hour), Attempt: 1, Command: "c", Environment: "e", Missed: 4,
 		Called: start.Called, Next: at(11 * hour), Done: at(6 * hour), Overdue: at(11*hour + calendar.Tolerance),
 		Again: halfPastTen.Again(start.Plan, start.Called), Schedule: halfPastTen.Describe(), Group: "new", Since: at(0).Unix(),
 		Open: true, Failures: 3, FailedTotal: 11, MissedTotal: 21, Entry: 5,

@@ -93,7 +93,7 @@ func newCluster(t *testing.T, rtt time.Duration) *cluster {
 	t.Helper()
 	f := &cluster{rtt: rtt, hung: make(map[any]int), most: make(map[any]int)}
 	f.silent = func(g *clusterHolder) bool { return g.host == "silent" }
-	f.sched = lease.NewScheduler(lease.Config{Terms: lease.Terms{Duration: leaseDuration}, Clock: lease.System(), Renew: f.renew})
+	f.sched = lease.NewScheduler(lease.Config{Duration: leaseDuration, Clock: lease.System(), Renew: f.renew})
 	t.Cleanup(f.sched.Close)
 	return f
 }

@@ -19,7 +19,7 @@ func (h placedHolder) Server() any                { return h.server }
 func TestFinishedGroupsAreRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const leaseDuration = 10 * time.Second
-		s := NewScheduler(Config{Terms: Terms{Duration: leaseDuration}, Clock: System(), Renew: func(ctx context.Context, holders []Holder) []error {
+		s := NewScheduler(Config{Duration: leaseDuration, Clock: System(), Renew: func(ctx context.Context, holders []Holder) []error {
 			<-ctx.Done()
 			return make([]error, len(holders))
 		}})

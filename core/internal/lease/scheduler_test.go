@@ -75,7 +75,7 @@ func (s *server) renew(_ context.Context, holders []lease.Holder) []error {
 func newScheduler(t *testing.T, s *server, change func(*lease.Config)) *lease.Scheduler {
 	t.Helper()
 	s.start = time.Now()
-	cfg := lease.Config{Terms: lease.Terms{Duration: leaseDuration}, Clock: lease.System(), Renew: s.renew}
+	cfg := lease.Config{Duration: leaseDuration, Clock: lease.System(), Renew: s.renew}
 	if change != nil {
 		change(&cfg)
 	}
@@ -185,7 +185,7 @@ func TestClockJumpEndsOnlyExpiredLeases(t *testing.T) {
 			entries = append(entries, sched.Add(late[len(late)-1], time.Now(), leaseDuration))
 		}
 		ahead.Store(int64(2 * time.Second)) // It is 10 s now, past the deadline of the first five.
-		synctest.Sleep(time.Second)             // The scheduler has checked the leases.
+		synctest.Sleep(time.Second)         // The scheduler has checked the leases.
 		for _, h := range early {
 			if len(h.lost) != 1 {
 				t.Fatal("a lease that has ended by the wall clock was not lost")

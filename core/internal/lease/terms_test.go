@@ -15,7 +15,7 @@ func TestTermsOfOneLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		long, usual := newHolder(), newHolder()
 		var renewals, mixed atomic.Int64
-		sched := lease.NewScheduler(lease.Config{Terms: lease.Terms{Duration: leaseDuration, MaxHold: 3 * leaseDuration}, Clock: lease.System(), Renew: func(_ context.Context, holders []lease.Holder) []error {
+		sched := lease.NewScheduler(lease.Config{Duration: leaseDuration, MaxHold: 3 * leaseDuration, Clock: lease.System(), Renew: func(_ context.Context, holders []lease.Holder) []error {
 			if len(holders) > 1 {
 				mixed.Add(1)
 			}

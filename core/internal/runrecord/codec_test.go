@@ -17,10 +17,8 @@ func TestTheLargestRecordFits(t *testing.T) {
 	whole, long := exact.Truncate(time.Second), strings.Repeat("<", 500)
 	span := calendar.Plan{Slot: whole, Next: whole}.Span()
 	r := Record{
-		Run: Run{
-			Slot: whole, Attempt: 1000, Owner: ShortOwner(Owner{long, long, 1 << 22}), Token: math.MaxUint64, Start: exact, End: exact, Deadline: exact,
-			Error: long, ExitCode: 255, Outcome: TimedOut, Missed: 10_000, Command: Fingerprint(long), Environment: Fingerprint(long), Cancelled: true, HasOutput: true,
-		},
+		Slot: whole, Attempt: 1000, Owner: ShortOwner(Owner{long, long, 1 << 22}), Token: math.MaxUint64, Start: exact, End: exact, Deadline: exact,
+		Error: long, ExitCode: 255, Outcome: TimedOut, Missed: 10_000, Command: Fingerprint(long), Environment: Fingerprint(long), Cancelled: true, HasOutput: true,
 		Called: exact, Next: whole, Overdue: whole, Done: whole, LastSuccess: exact, Entry: 1e5, Number: 1e7, Due: span, Former: span, TwoSchedules: true,
 		RefusedAt: whole, Again: 2e9, FormerAgain: 2e9, Failures: 1e5, Noticed: exact,
 		Schedule: long, FailedTotal: 1e6, MissedTotal: 1e6, MissedSince: 1e4, StartError: long, StartSlot: 2e9, Group: long[:16], Retired: true,
@@ -89,7 +87,7 @@ func TestPauseFormat(t *testing.T) {
 
 func TestEncodeDropsOnlyWhatDoesNotFit(t *testing.T) {
 	full := Record{
-		Run:      Run{Owner: Owner{Host: "h"}, Command: "c", Environment: "e"},
+		Owner: Owner{Host: "h"}, Command: "c", Environment: "e",
 		Schedule: "@daily", Group: "g", FailedTotal: 1, MissedTotal: 1, MissedSince: 1, Skipped: 1, Deployed: 1, Since: 1, Open: true,
 	}
 	text, _ := full.Encode()

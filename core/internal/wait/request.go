@@ -30,7 +30,7 @@ type Request struct {
 // NewRequest returns the Request of a call with that context. provider identifies the provider of the subject.
 func NewRequest(ctx context.Context, provider any, subject Subject) Request {
 	settings := Of(ctx)
-	return Request{Retrier: Retrier{history: settings.History, provider: provider}, reporter: reporter{subject, settings}}
+	return Request{history: settings.History, provider: provider, reporter: reporter{subject, settings}}
 }
 
 // Record takes note of a reply. A success, or a lock that is held elsewhere, shows that the backend works.

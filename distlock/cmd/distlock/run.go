@@ -24,7 +24,7 @@ type runCommand struct {
 }
 
 func newRun(flag *string) *cobra.Command {
-	r := &runCommand{Run: runner.Run{OnLost: child.KillOnLoss}}
+	r := &runCommand{OnLost: child.KillOnLoss}
 	cmd := &cobra.Command{
 		Use:   "run [flags] NAME -- COMMAND [ARG...]",
 		Short: "Run a command while holding a lock",

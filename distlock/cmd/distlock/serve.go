@@ -24,7 +24,7 @@ type serveCommand struct {
 }
 
 func newServeCommand() *serveCommand {
-	return &serveCommand{Options: web.Options{Interval: 3 * time.Second, BilledInterval: time.Minute, Timeout: 5 * time.Second}}
+	return &serveCommand{Interval: 3 * time.Second, BilledInterval: time.Minute, Timeout: 5 * time.Second}
 }
 
 func newServe(flag *string) *cobra.Command {

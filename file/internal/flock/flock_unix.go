@@ -183,7 +183,7 @@ func openRegular(path string, flags int) (*File, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &File{sysFile: sysFile{fd: fd}, path: path}
+	f := &File{fd: fd, path: path}
 	var st unix.Stat_t
 	err = f.stat(&st)
 	if err == nil && st.Mode&unix.S_IFMT != unix.S_IFREG {
@@ -206,7 +206,7 @@ func openExact(path string, mode fs.FileMode, writable bool) (*File, error) {
 	if writable {
 		flags |= unix.O_RDWR
 	}
-	f := &File{sysFile: sysFile{viaLink: true}, path: path}
+	f := &File{viaLink: true, path: path}
 	err := retry(func() (err error) {
 		f.fd, err = unix.Open(path, flags, 0)
 		if errors.Is(err, unix.ENOENT) {

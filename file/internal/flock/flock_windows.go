@@ -102,7 +102,7 @@ func openExact(path string, _ fs.FileMode, _ bool) (*File, error) {
 		retryable := transient(err) || errors.Is(err, windows.ERROR_ACCESS_DENIED)
 		switch {
 		case err == nil:
-			return &File{sysFile: sysFile{handle: h}, path: path}, nil
+			return &File{handle: h, path: path}, nil
 		case !retryable || try == maxAccessDenied:
 			return nil, err
 		}

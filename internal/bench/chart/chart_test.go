@@ -14,7 +14,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/internal/bench/compare"
-	"github.com/distlock/distlock-go/internal/bench/report"
 )
 
 // row has the times, in microseconds, of distlock and of up to two other libraries.
@@ -61,7 +60,7 @@ func TestTheREADMERepeatsTheHeadline(t *testing.T) {
 func TestUpdate(t *testing.T) {
 	root := copyPages(t)
 	redis := []compare.Row{row("lone", 150, 200, 100), row("fleet", 50, 100, 200), row("hot", 105, 100, 200)}
-	require.NoError(t, Update(root, "redis", compare.Result{Run: report.Run{Commit: "0123abcd"}, Rows: redis}))
+	require.NoError(t, Update(root, "redis", compare.Result{Commit: "0123abcd", Rows: redis}))
 	require.NoError(t, Update(root, "kubernetes", compare.Result{Rows: []compare.Row{row("lone", 1000), row("hot", 2500)}}))
 	busy := row("network-hot", 5500)
 	busy.Figures = append(busy.Figures, compare.Figure{Library: compare.Limit, Time: 5 * time.Millisecond})

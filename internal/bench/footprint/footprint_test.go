@@ -49,12 +49,12 @@ func TestPage(t *testing.T) {
 	postgres := Description{Product: "PostgreSQL", Version: "15.1", HasStatements: true}
 	results := []Result{
 		{
-			Subject: Subject{Title: "ours"}, Server: postgres,
+			Title: "ours", Server: postgres,
 			Service: Service{Total: Counts{Logins: 10, LogLines: 1, Commits: 100, Bytes: 50_000, Statements: 3}, Connections: 8.26, Between: 7},
 			Orders:  Orders{Holds: 2000, Total: Counts{Logins: 30, LogLines: 2, Commits: 5000, Bytes: 700_000, Statements: 11}, Connections: 33.3, After: 4},
 		},
-		{Subject: Subject{Title: "free"}, Server: postgres, Orders: Orders{Holds: 2000}},
-		{Subject: Subject{Title: "other"}, Server: Description{Product: "Redis", Version: "7.0.1"}, Orders: Orders{Holds: 2000}},
+		{Title: "free", Server: postgres, Orders: Orders{Holds: 2000}},
+		{Title: "other", Server: Description{Product: "Redis", Version: "7.0.1"}, Orders: Orders{Holds: 2000}},
 	}
 	require.NoError(t, Update(root, report.Run{Commit: "abcdef12", Date: "2027-01-01", Machine: "2 cores"}, size, results))
 	page, err = os.ReadFile(path)

@@ -22,13 +22,13 @@ type mariadbServer struct {
 }
 
 func newMariaDB(t *testing.T) server {
-	m := mariadbServer{t: t}
-	m.MariaDB = testenv.NewMariaDB(t, testenv.MariaDBConfig{InMemory: true, Settings: map[string]string{
+	server := testenv.NewMariaDB(t, testenv.MariaDBConfig{InMemory: true, Settings: map[string]string{
 		"server-id":         fmt.Sprint(1 + rand.N(1<<30)),
 		"log-bin":           "binlog",
 		"log-slave-updates": "",
 		"binlog-format":     "ROW",
 	}})
+	m := mariadbServer{t: t, MariaDB: server}
 	if version := m.query("SELECT VERSION()"); !strings.Contains(version, "MariaDB") {
 		t.Skipf("these statements of replication need MariaDB, and the server is MySQL %s", version)
 	}

@@ -64,7 +64,7 @@ const checksMax = `func Test(t *testing.T) {
 
 // newSearch returns a search of all mutants.
 func newSearch(t *testing.T, dir string) *Search {
-	return &Search{Dir: dir, Choice: Choice{OneIn: 1}, Cache: t.TempDir(), Log: t.Output()}
+	return &Search{Dir: dir, OneIn: 1, Cache: t.TempDir(), Log: t.Output()}
 }
 
 func run(t *testing.T, s *Search) *Report {
@@ -280,6 +280,6 @@ func TestEquivalent(t *testing.T) {
 	list, err := ReadEquivalent("internal/verify/mutants/equivalent.txt")
 	require.NoError(t, err)
 	require.NotEmpty(t, list)
-	_, _, err = (&Search{Dir: "core", Choice: Choice{Equivalent: list}}).load(t.Context())
+	_, _, err = (&Search{Dir: "core", Equivalent: list}).load(t.Context())
 	require.NoError(t, err)
 }

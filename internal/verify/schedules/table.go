@@ -102,7 +102,7 @@ func (t *table) read(key string) record.Record {
 // swap carries out a swap of a node.
 func (t *table) swap(n *node, key string, old, next record.Record) swapped {
 	if t.Defect == ImportKeepsLease && n.repeatsImport(t.read(key), next) {
-		return swapped{Record: record.Record{Now: t.now()}, done: true}
+		return swapped{Now: t.now(), done: true}
 	}
 	if t.Defect == TimersDropped {
 		next.Timers = nil

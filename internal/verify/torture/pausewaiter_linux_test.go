@@ -12,7 +12,7 @@ import (
 func TestPatienceExcludesServerFaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const outage, patience = time.Minute, 30 * time.Second
-		d := &controller{Config: Config{Patience: patience}}
+		d := &controller{Patience: patience}
 		awaitAcquireAfter := func(delay time.Duration) bool {
 			start := time.Now()
 			return d.await(func() bool { return time.Since(start) >= outage }, func() bool { return time.Since(start) >= delay })

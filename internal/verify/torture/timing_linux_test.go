@@ -15,7 +15,7 @@ import (
 // machine is not judged, and does not affect other rounds.
 func TestTimesAreJudgedByRound(t *testing.T) {
 	const lease = 400 * time.Millisecond
-	d := &controller{Config: Config{Recovery: time.Second}, backend: &backend{lease: lease, maxIdle: lease}}
+	d := &controller{Recovery: time.Second, backend: &backend{lease: lease, maxIdle: lease}}
 	verdict := func(r Report) Report {
 		d.checkTiming(&r)
 		return r
@@ -120,7 +120,7 @@ func TestLossesRevealedByRelease(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer arena.Close()
-	w := &worker{WorkerConfig: WorkerConfig{MaxSilence: time.Second}, objects: []*workerObject{{arena: arena}}}
+	w := &worker{MaxSilence: time.Second, objects: []*workerObject{{arena: arena}}}
 	arena.LastServerFault.Store(int64(time.Second))
 	s := &section{workerObject: w.objects[0], doneAt: timestamp{at: int64(5 * time.Second)}}
 	w.noteFaults(s)

@@ -23,7 +23,7 @@ func newFixture(t *testing.T) *fixture {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := &session.Dialer{Config: session.Config{PingInterval: time.Hour, PingTimeout: time.Hour, BriefTimeout: time.Hour, ServerTimeout: 3 * time.Hour, LazyDelay: time.Hour}}
+	d := &session.Dialer{PingInterval: time.Hour, PingTimeout: time.Hour, BriefTimeout: time.Hour, ServerTimeout: 3 * time.Hour, LazyDelay: time.Hour}
 	p := NewPool(Config{Engine: engine, Dialer: d, MaxHolds: 99, HoldsPerSession: 99, MaxWaiters: 8, WaitSlice: time.Second, IdleTimeout: time.Hour})
 	s, conn := connection(t, p, 1)
 	c, err := p.Adopt(conn)

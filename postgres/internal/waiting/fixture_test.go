@@ -33,7 +33,7 @@ func newFixtureOn(t *testing.T, s *scripted.Server, conn *pgconn.PgConn) *fixtur
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := &session.Dialer{Config: session.Config{PingInterval: time.Hour, PingTimeout: time.Hour, BriefTimeout: time.Hour, ServerTimeout: 3 * time.Hour, LazyDelay: time.Hour}}
+	d := &session.Dialer{PingInterval: time.Hour, PingTimeout: time.Hour, BriefTimeout: time.Hour, ServerTimeout: 3 * time.Hour, LazyDelay: time.Hour}
 	p := holds.NewPool(holds.Config{Engine: engine, Dialer: d, MaxHolds: 99, HoldsPerSession: 99, MaxWaiters: 8, WaitSlice: time.Second, IdleTimeout: time.Hour})
 	t.Cleanup(func() { _ = s.Conn.Close() })
 	c, err := p.Adopt(session.NewConn(conn, session.Facts{PID: scripted.PID, Sequence: "tokens", Timeline: 1}, &d.Config))

@@ -68,7 +68,7 @@ func TestPlaceIsKeptForTheLocalQueue(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer engine.Close()
-		w := newSharedWait(&holds.Object{Pool: &holds.Pool{Config: holds.Config{Engine: engine}}, Kind: core.KindLock, Name: "a", Take: session.OpLock})
+		w := newSharedWait(&holds.Object{Pool: &holds.Pool{Engine: engine}, Kind: core.KindLock, Name: "a", Take: session.OpLock})
 		acquire := func(patience time.Duration) caller {
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
 			t.Cleanup(cancel)
@@ -102,7 +102,7 @@ func TestPlaceIsLostToADeadlineOnlyOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer engine.Close()
-		o := &holds.Object{Pool: &holds.Pool{Config: holds.Config{Engine: engine, WaitSlice: time.Minute}}, Kind: core.KindLock, Name: "a"}
+		o := &holds.Object{Pool: &holds.Pool{Engine: engine, WaitSlice: time.Minute}, Kind: core.KindLock, Name: "a"}
 		w := &sessionWait{Object: o, wait: newSharedWait(o)}
 		for i, shortened := range []bool{true, false, false} {
 			w.wait.join(caller{deadline: time.Now().Add(time.Second)})
@@ -130,7 +130,7 @@ func TestFollowerThatNeverJoinsWithdrawsTheWait(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer engine.Close()
-		o := &holds.Object{Pool: &holds.Pool{Config: holds.Config{Engine: engine}}, Kind: core.KindLock, Name: "a", Take: session.OpLock}
+		o := &holds.Object{Pool: &holds.Pool{Engine: engine}, Kind: core.KindLock, Name: "a", Take: session.OpLock}
 		q := new(Queue)
 		w := newSharedWait(o)
 		defer q.waits.Add(o.Keys.Data, w)()

@@ -315,16 +315,14 @@ func (qa *quorumAcquire) beginTurn(ctx context.Context, grant server.Grant) {
 func (qa *quorumAcquire) newBallot() *ballot {
 	l := qa.claimer.redlock
 	b := &ballot{
-		ballotReplies: ballotReplies{
-			redlock:     l,
-			arbiter:     qa.queueServer,
-			votes:       make([]ballotVote, len(l.peers)),
-			isSemaphore: qa.claimer.kind == core.KindSemaphore,
-		},
-		acquire:  qa,
-		waiter:   qa.waiter,
-		requests: qa.requests,
-		changes:  make(chan struct{}, 1),
+		redlock:     l,
+		arbiter:     qa.queueServer,
+		votes:       make([]ballotVote, len(l.peers)),
+		isSemaphore: qa.claimer.kind == core.KindSemaphore,
+		acquire:     qa,
+		waiter:      qa.waiter,
+		requests:    qa.requests,
+		changes:     make(chan struct{}, 1),
 	}
 	if b.arbiter == noServer {
 		b.arbiter = l.arbiter()

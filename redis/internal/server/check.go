@@ -21,7 +21,7 @@ import (
 
 // Check implements redis.Provider.Check. It examines the deployment, and turns the findings into a report.
 func Check(ctx context.Context, p *Provider) (*core.Report, error) {
-	r := &HealthCheck{Report: core.Report{Facts: make(map[string]string)}, mode: "standalone"}
+	r := &HealthCheck{Facts: make(map[string]string), mode: "standalone"}
 	if err := r.checkDeployment(ctx, p); err != nil {
 		return nil, p.explain.DiagnoseContext(ctx, err)
 	}

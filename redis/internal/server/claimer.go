@@ -73,7 +73,7 @@ func (c *Claimer) attemptOf(seq uint64, subscribed bool) Attempt {
 		b = append(b, "|0"...)
 	}
 	record := string(b)
-	return Attempt{seq: seq, Part: script.Part{AttemptID: record[:idLen], Record: record}, subscribed: subscribed}
+	return Attempt{seq: seq, AttemptID: record[:idLen], Record: record, subscribed: subscribed}
 }
 
 // An AcquireReply is the parsed reply of an acquire script.

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core/driver"
-	"github.com/distlock/distlock-go/redis/internal/script"
 	"github.com/distlock/distlock-go/redis/internal/wire"
 )
 
@@ -58,7 +57,7 @@ func attemptOfCall(call *wire.Call) Attempt {
 	if call.Part != nil {
 		args = call.Part.Args(nil)
 	}
-	return Attempt{Part: script.Part{AttemptID: args[0].(string), Record: args[3].(string)}}
+	return Attempt{AttemptID: args[0].(string), Record: args[3].(string)}
 }
 
 // cancelIfEndedBy waits for the time limit of a late request, and forgets the request. If the attempt has ended by

@@ -222,18 +222,16 @@ func (p *Provider) Lock(name string) driver.Claimer {
 func (p *Provider) Claimer(kind core.Kind, name string, mode byte, limit int) *Claimer {
 	scripts := p.scriptsFor(kind)
 	return &Claimer{
-		provider: p,
-		kind:     kind,
-		name:     name,
-		Keys:     p.space.Keys(kind, name),
-		mode:     mode,
-		limit:    limit,
-		leaseScripts: leaseScripts{
-			ScriptSet: scripts,
-			lease:     p.opts.Lease,
-			Acquire:   scripts.Acquire,
-			Extend:    scripts.Extend,
-		},
+		provider:  p,
+		kind:      kind,
+		name:      name,
+		Keys:      p.space.Keys(kind, name),
+		mode:      mode,
+		limit:     limit,
+		ScriptSet: scripts,
+		lease:     p.opts.Lease,
+		Acquire:   scripts.Acquire,
+		Extend:    scripts.Extend,
 	}
 }
 

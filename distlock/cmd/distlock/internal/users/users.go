@@ -30,7 +30,7 @@ func Lookup(name string) *User {
 		return nil
 	}
 	home := fields[len(fields)-2] // The full name before it may have colons.
-	return &User{User: user.User{Username: name, Uid: fields[2], Gid: fields[3], HomeDir: home}, remote: true}
+	return &User{Username: name, Uid: fields[2], Gid: fields[3], HomeDir: home, remote: true}
 }
 
 // Groups returns the IDs of the user's groups.

@@ -31,10 +31,10 @@ const critical = `^core/(` +
 
 func main() {
 	s := &mutants.Search{
-		Choice: mutants.Choice{Critical: regexp.MustCompile(critical)},
-		Dir:    "core",
-		Judges: []string{"../internal/integration/jobtest"},
-		Skip:   regexp.MustCompile(`/locktest\.`), // These test the suite, on backends of their own.
+		Critical: regexp.MustCompile(critical),
+		Dir:      "core",
+		Judges:   []string{"../internal/integration/jobtest"},
+		Skip:     regexp.MustCompile(`/locktest\.`), // These test the suite, on backends of their own.
 		Scopes: []mutants.Scope{
 			{Tests: regexp.MustCompile(`/core\.Test.*Partition`), Files: regexp.MustCompile(`partition|roster|balance`)},
 			{Tests: regexp.MustCompile(`/core/(record|bucket)\.`), Files: regexp.MustCompile(`/(record|bucket|driver|credfile|errclass|lockurl|option)/`)},
