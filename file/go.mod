@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.27.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270105211909-1d4377dd53bb
+	github.com/distlock/distlock-go/core v0.0.0-20270108004128-ebe50e3f4803
 	golang.org/x/sys v0.30.0
 )

@@ -13,25 +13,25 @@ require (
 	github.com/aws/aws-sdk-go-v2/service/ssooidc v1.46.7
 	github.com/aws/aws-sdk-go-v2/service/sts v1.57.7
 	github.com/bsm/redislock v0.10.0
-	github.com/distlock/distlock-go/adapters/cron v0.0.0-20270105211909-1d4377dd53bb
-	github.com/distlock/distlock-go/adapters/gocron v0.0.0-20270105211909-1d4377dd53bb
-	github.com/distlock/distlock-go/adapters/goose v0.0.0-20270105211909-1d4377dd53bb
-	github.com/distlock/distlock-go/adapters/migrate v0.0.0-20270105211909-1d4377dd53bb
-	github.com/distlock/distlock-go/adapters/otel v0.0.0-20270105211909-1d4377dd53bb
-	github.com/distlock/distlock-go/azblob v0.0.0-20270105211909-1d4377dd53bb
-	github.com/distlock/distlock-go/core v0.0.0-20270105211909-1d4377dd53bb
-	github.com/distlock/distlock-go/distlock v0.0.0-20270105211909-1d4377dd53bb
-	github.com/distlock/distlock-go/distlock/all v0.0.0-20270105211909-1d4377dd53bb
-	github.com/distlock/distlock-go/dynamodb v0.0.0-20270105211909-1d4377dd53bb
-	github.com/distlock/distlock-go/etcd v0.0.0-20270105211909-1d4377dd53bb
-	github.com/distlock/distlock-go/file v0.0.0-20270105211909-1d4377dd53bb
-	github.com/distlock/distlock-go/gcs v0.0.0-20270105211909-1d4377dd53bb
-	github.com/distlock/distlock-go/kubernetes v0.0.0-20270105211909-1d4377dd53bb
-	github.com/distlock/distlock-go/mongodb v0.0.0-20270105211909-1d4377dd53bb
-	github.com/distlock/distlock-go/postgres v0.0.0-20270105211909-1d4377dd53bb
-	github.com/distlock/distlock-go/redis v0.0.0-20270105211909-1d4377dd53bb
-	github.com/distlock/distlock-go/s3 v0.0.0-20270105211909-1d4377dd53bb
-	github.com/distlock/distlock-go/sqldb v0.0.0-20270105211909-1d4377dd53bb
+	github.com/distlock/distlock-go/adapters/cron v0.0.0-20270108004128-ebe50e3f4803
+	github.com/distlock/distlock-go/adapters/gocron v0.0.0-20270108004128-ebe50e3f4803
+	github.com/distlock/distlock-go/adapters/goose v0.0.0-20270108004128-ebe50e3f4803
+	github.com/distlock/distlock-go/adapters/migrate v0.0.0-20270108004128-ebe50e3f4803
+	github.com/distlock/distlock-go/adapters/otel v0.0.0-20270108004128-ebe50e3f4803
+	github.com/distlock/distlock-go/azblob v0.0.0-20270108004128-ebe50e3f4803
+	github.com/distlock/distlock-go/core v0.0.0-20270108004128-ebe50e3f4803
+	github.com/distlock/distlock-go/distlock v0.0.0-20270108004128-ebe50e3f4803
+	github.com/distlock/distlock-go/distlock/all v0.0.0-20270108004128-ebe50e3f4803
+	github.com/distlock/distlock-go/dynamodb v0.0.0-20270108004128-ebe50e3f4803
+	github.com/distlock/distlock-go/etcd v0.0.0-20270108004128-ebe50e3f4803
+	github.com/distlock/distlock-go/file v0.0.0-20270108004128-ebe50e3f4803
+	github.com/distlock/distlock-go/gcs v0.0.0-20270108004128-ebe50e3f4803
+	github.com/distlock/distlock-go/kubernetes v0.0.0-20270108004128-ebe50e3f4803
+	github.com/distlock/distlock-go/mongodb v0.0.0-20270108004128-ebe50e3f4803
+	github.com/distlock/distlock-go/postgres v0.0.0-20270108004128-ebe50e3f4803
+	github.com/distlock/distlock-go/redis v0.0.0-20270108004128-ebe50e3f4803
+	github.com/distlock/distlock-go/s3 v0.0.0-20270108004128-ebe50e3f4803
+	github.com/distlock/distlock-go/sqldb v0.0.0-20270108004128-ebe50e3f4803
 	github.com/go-co-op/gocron/v2 v2.23.2
 	github.com/go-redsync/redsync/v4 v4.18.1
 	github.com/go-sql-driver/mysql v1.11.0
@@ -125,7 +125,6 @@ require (
 	github.com/jinzhu/inflection v1.0.0 // indirect
 	github.com/jinzhu/now v1.1.5 // indirect
 	github.com/jonboulle/clockwork v0.5.0 // indirect
-	github.com/json-iterator/go v1.1.12 // indirect
 	github.com/klauspost/compress v1.21.1 // indirect
 	github.com/kylelemons/godebug v1.1.0 // indirect
 	github.com/lufia/plan9stats v0.0.0-20261101121723-be84dd9509a0 // indirect
@@ -139,8 +138,6 @@ require (
 	github.com/moby/sys/user v0.5.1 // indirect
 	github.com/moby/sys/userns v0.2.1 // indirect
 	github.com/moby/term v0.5.2 // indirect
-	github.com/modern-go/concurrent v0.0.0-20180306012644-bacd9c7ef1dd // indirect
-	github.com/modern-go/reflect2 v1.0.3-0.20250322232337-35a7c28c31ee // indirect
 	github.com/munnerz/goautoneg v0.0.0-20191010083416-a7dc8b61c822 // indirect
 	github.com/ncruces/go-strftime v1.1.0 // indirect
 	github.com/opencontainers/go-digest v1.0.0 // indirect
@@ -187,13 +184,12 @@ require (
 	gopkg.in/inf.v0 v0.9.1 // indirect
 	k8s.io/apimachinery v0.38.0 // indirect
 	k8s.io/klog/v2 v2.140.0 // indirect
-	k8s.io/kube-openapi v0.0.0-20261014044854-ca3452a79603 // indirect
 	k8s.io/utils v0.0.0-20260626114624-be93311217bd // indirect
 	modernc.org/libc v1.80.2 // indirect
 	modernc.org/mathutil v1.7.1 // indirect
 	modernc.org/memory v1.12.1 // indirect
 	sigs.k8s.io/json v0.0.0-20250730193827-2d320260d730 // indirect
 	sigs.k8s.io/randfill v1.0.0 // indirect
-	sigs.k8s.io/structured-merge-diff/v6 v6.4.2 // indirect
+	sigs.k8s.io/structured-merge-diff/v7 v7.0.1 // indirect
 	sigs.k8s.io/yaml v1.6.0 // indirect
 )

@@ -3,14 +3,14 @@ module github.com/distlock/distlock-go/distlock/cmd/distlock
 go 1.27.0
 
 require (
-	github.com/distlock/distlock-go/adapters/cron v0.0.0-20270105211909-1d4377dd53bb
-	github.com/distlock/distlock-go/core v0.0.0-20270105211909-1d4377dd53bb
-	github.com/distlock/distlock-go/distlock v0.0.0-20270105211909-1d4377dd53bb
-	github.com/distlock/distlock-go/distlock/all v0.0.0-20270105211909-1d4377dd53bb
-	github.com/distlock/distlock-go/file v0.0.0-20270105211909-1d4377dd53bb
-	github.com/distlock/distlock-go/postgres v0.0.0-20270105211909-1d4377dd53bb
-	github.com/distlock/distlock-go/redis v0.0.0-20270105211909-1d4377dd53bb
-	github.com/distlock/distlock-go/sqldb v0.0.0-20270105211909-1d4377dd53bb
+	github.com/distlock/distlock-go/adapters/cron v0.0.0-20270108004128-ebe50e3f4803
+	github.com/distlock/distlock-go/core v0.0.0-20270108004128-ebe50e3f4803
+	github.com/distlock/distlock-go/distlock v0.0.0-20270108004128-ebe50e3f4803
+	github.com/distlock/distlock-go/distlock/all v0.0.0-20270108004128-ebe50e3f4803
+	github.com/distlock/distlock-go/file v0.0.0-20270108004128-ebe50e3f4803
+	github.com/distlock/distlock-go/postgres v0.0.0-20270108004128-ebe50e3f4803
+	github.com/distlock/distlock-go/redis v0.0.0-20270108004128-ebe50e3f4803
+	github.com/distlock/distlock-go/sqldb v0.0.0-20270108004128-ebe50e3f4803
 	github.com/go-sql-driver/mysql v1.11.0
 	github.com/prometheus/client_golang v1.25.0
 	github.com/prometheus/common v0.75.0
@@ -53,13 +53,13 @@ require (
 	github.com/coreos/go-semver v0.3.1 // indirect
 	github.com/coreos/go-systemd/v22 v22.8.0 // indirect
 	github.com/davecgh/go-spew v1.1.2-0.20180830191138-d8f796af33cc // indirect
-	github.com/distlock/distlock-go/azblob v0.0.0-20270105211909-1d4377dd53bb // indirect
-	github.com/distlock/distlock-go/dynamodb v0.0.0-20270105211909-1d4377dd53bb // indirect
-	github.com/distlock/distlock-go/etcd v0.0.0-20270105211909-1d4377dd53bb // indirect
-	github.com/distlock/distlock-go/gcs v0.0.0-20270105211909-1d4377dd53bb // indirect
-	github.com/distlock/distlock-go/kubernetes v0.0.0-20270105211909-1d4377dd53bb // indirect
-	github.com/distlock/distlock-go/mongodb v0.0.0-20270105211909-1d4377dd53bb // indirect
-	github.com/distlock/distlock-go/s3 v0.0.0-20270105211909-1d4377dd53bb // indirect
+	github.com/distlock/distlock-go/azblob v0.0.0-20270108004128-ebe50e3f4803 // indirect
+	github.com/distlock/distlock-go/dynamodb v0.0.0-20270108004128-ebe50e3f4803 // indirect
+	github.com/distlock/distlock-go/etcd v0.0.0-20270108004128-ebe50e3f4803 // indirect
+	github.com/distlock/distlock-go/gcs v0.0.0-20270108004128-ebe50e3f4803 // indirect
+	github.com/distlock/distlock-go/kubernetes v0.0.0-20270108004128-ebe50e3f4803 // indirect
+	github.com/distlock/distlock-go/mongodb v0.0.0-20270108004128-ebe50e3f4803 // indirect
+	github.com/distlock/distlock-go/s3 v0.0.0-20270108004128-ebe50e3f4803 // indirect
 	github.com/dustin/go-humanize v1.1.0 // indirect
 	github.com/fxamacker/cbor/v2 v2.10.0 // indirect
 	github.com/go-logr/logr v1.4.4 // indirect
@@ -72,12 +72,9 @@ require (
 	github.com/jackc/pgservicefile v0.0.0-20240606120523-5a60cdf6a761 // indirect
 	github.com/jackc/pgx/v5 v5.14.1 // indirect
 	github.com/jackc/puddle/v2 v2.2.4 // indirect
-	github.com/json-iterator/go v1.1.12 // indirect
 	github.com/klauspost/compress v1.21.1 // indirect
 	github.com/kylelemons/godebug v1.1.0 // indirect
 	github.com/mattn/go-isatty v0.0.24 // indirect
-	github.com/modern-go/concurrent v0.0.0-20180306012644-bacd9c7ef1dd // indirect
-	github.com/modern-go/reflect2 v1.0.3-0.20250322232337-35a7c28c31ee // indirect
 	github.com/munnerz/goautoneg v0.0.0-20191010083416-a7dc8b61c822 // indirect
 	github.com/ncruces/go-strftime v1.1.0 // indirect
 	github.com/pandatix/go-abnf v0.5.5 // indirect
@@ -113,13 +110,12 @@ require (
 	k8s.io/apimachinery v0.38.0 // indirect
 	k8s.io/client-go v0.38.0 // indirect
 	k8s.io/klog/v2 v2.140.0 // indirect
-	k8s.io/kube-openapi v0.0.0-20261014044854-ca3452a79603 // indirect
 	k8s.io/utils v0.0.0-20260626114624-be93311217bd // indirect
 	modernc.org/libc v1.80.1 // indirect
 	modernc.org/mathutil v1.7.1 // indirect
 	modernc.org/memory v1.12.1 // indirect
 	sigs.k8s.io/json v0.0.0-20250730193827-2d320260d730 // indirect
 	sigs.k8s.io/randfill v1.0.0 // indirect
-	sigs.k8s.io/structured-merge-diff/v6 v6.4.2 // indirect
+	sigs.k8s.io/structured-merge-diff/v7 v7.0.1 // indirect
 	sigs.k8s.io/yaml v1.6.0 // indirect
 )
