@@ -141,7 +141,7 @@ func (a *acquireStep) apply(s *state, t clockBounds) (write bool) {
 	if !hasEntry {
 		a.refusal = a.h.c.heldError(s)
 	}
-	// If a holder has missed its renewal, queued waiters write down for how long they have seen that, so that other
+	// If a holder seems to be dead, queued waiters write down for how long they have seen its lease, so that other
 	// processes can continue the timing. The short queue of a metered store may have no such waiter, so there an
 	// attempt without an entry does it, unless it has found the queue full.
 	standsIn := a.h.c.p.metering.shortQueue && !a.overflows

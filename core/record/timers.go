@@ -39,9 +39,20 @@ func (e *entry) overdue(t clockBounds) bool {
 	return e.storedAge > 0 || left < e.lease/3 || left > e.lease*3/2
 }
 
-// hasUnsavedTimers reports whether this process knows notably more of an overdue lease than the record says.
+// seemsAbandoned reports whether a waiter should write only to store the timer of the entry. Until nine tenths of the
+// lease have passed by the store's clock, an overdue owner may just be slow, as in lateLeases. Each such write
+// would then defeat one of that owner's last swaps.
+func (e *entry) seemsAbandoned(t clockBounds) bool {
+	left := e.expires - t.latest
+	mayStillRenew := left > e.lease/10 && left < e.lease/3
+	return e.overdue(t) && !mayStillRenew
+}
+
+// hasUnsavedTimers reports whether this process knows notably more of an abandoned lease than the record says.
 func (s *state) hasUnsavedTimers(t clockBounds) bool {
-	return slices.ContainsFunc(s.entries, func(e entry) bool { return e.overdue(t) && e.age(t)-e.storedAge >= saveTimersAfter/2 })
+	return slices.ContainsFunc(s.entries, func(e entry) bool {
+		return e.seemsAbandoned(t) && e.age(t)-e.storedAge >= saveTimersAfter/2
+	})
 }
 
 // encodeTimers returns Record.Timers, by which other processes continue timing the leases that seem to have missed

@@ -3,6 +3,7 @@ package record_test
 import (
 	"context"
 	"errors"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -175,6 +176,55 @@ func TestAWaitOfAWholeLeaseTrustsNoClock(t *testing.T) {
 			if got := waitBriefly(t, &leaseClient{leaseServer: s, ahead: time.Minute}, lease+extra); !got || h.Err() == nil {
 				t.Errorf("a wait of %v succeeds: %v, and the holder reports %v", lease+extra, got, h.Err())
 			}
+		})
+	}
+}
+
+// A slow holder may need the last third of its lease for a renewal, which each write of a waiter would defeat. Once
+// the clock says that the lease is almost over, a waiter stores for how long it has watched, in case it is killed.
+func TestWaitersStoreNoTimersWhileALateHolderCanRenew(t *testing.T) {
+	for _, test := range []struct {
+		name   string
+		ahead  time.Duration // of the waiter's clock
+		late   time.Duration // from the holder's last renewal to the waiter's arrival
+		stores bool
+	}{
+		{name: "early in the last third", late: 41 * time.Second},
+		{name: "late in the last third", late: 50 * time.Second},
+		{name: "the last tenth", late: 54 * time.Second, stores: true},
+		{name: "after the lease", late: 61 * time.Second, stores: true},
+		{name: "a clock that is far behind", ahead: -time.Hour, late: 41 * time.Second, stores: true},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newLeaseServer()
+				cutOff := &leaseClient{leaseServer: s}
+				acquire(t, open(t, cutOff, record.Options{Lease: time.Minute}).NewLock("a"))
+				cutOff.cut.Store(true)
+				time.Sleep(test.late)
+				held, _ := s.get("la")
+
+				waiter := open(t, &leaseClient{leaseServer: s, ahead: test.ahead}, record.Options{Lease: time.Minute})
+				var waiting sync.WaitGroup
+				defer waiting.Wait()
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				waiting.Go(func() {
+					if _, err := waiter.NewLock("a").Acquire(ctx); err == nil {
+						t.Error("the waiter got the lock before it had watched a whole lease")
+					}
+				})
+				synctest.Sleep(100 * time.Millisecond)
+				joined, _ := s.get("la")
+				synctest.Sleep(2 * time.Second)
+				later, _ := s.get("la")
+				if joined.Tag == held.Tag {
+					t.Fatal("the waiter has not joined the queue")
+				}
+				if stores := later.Tag != joined.Tag; stores != test.stores {
+					t.Errorf("the waiter writes after it has joined the queue: %v, want %v", stores, test.stores)
+				}
+			})
 		})
 	}
 }

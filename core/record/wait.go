@@ -307,7 +307,7 @@ func (h *hold) untilExpiry(s *state, t clockBounds) time.Duration {
 			pause = min(pause, time.Until(holder.deadline))
 		}
 		// The waiter should store for how long it has watched the lease, so that others can continue.
-		if holder.overdue(t) {
+		if holder.seemsAbandoned(t) {
 			pause = min(pause, time.Until(h.saveTimersAt))
 		}
 		// The wait runs out of time for watching, and begins to rely on the store's inexact clock.

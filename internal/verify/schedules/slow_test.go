@@ -1,6 +1,10 @@
 package schedules
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/distlock/distlock-go/internal/verify/history"
+)
 
 // testSlowness runs the slow schedules on the backends whose clients are those of the library.
 func testSlowness(t *testing.T) {
@@ -16,5 +20,13 @@ func testSlowness(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// Here a reader loses five swaps to two other slow processes. A waiter that also wrote only to store its
+// timers would defeat a sixth, and leave no time to save the hold.
+func TestASlowReaderKeepsItsHoldBesideANewWaiter(t *testing.T) {
+	if err := run(t, Schedule{Backend: Inexact, Kind: history.RWLock, Seed: 27008072, Slow: true}); err != nil {
+		t.Error(err)
 	}
 }
