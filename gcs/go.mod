@@ -4,6 +4,6 @@ go 1.27.0
 
 require (
 	cloud.google.com/go/compute/metadata v0.3.0
-	github.com/distlock/distlock-go/core v0.0.0-20270108004128-ebe50e3f4803
+	github.com/distlock/distlock-go/core v0.0.0-20270108092659-a9be7c3f4449
 	golang.org/x/oauth2 v0.27.0
 )

@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.27.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20270108004128-ebe50e3f4803
+require github.com/distlock/distlock-go/core v0.0.0-20270108092659-a9be7c3f4449
