@@ -44,3 +44,19 @@ func TestARunningTimerCatchesUpWithAStoredOne(t *testing.T) {
 		}
 	}
 }
+
+// Waiters that arrive together must not all write almost the same age.
+func TestATimerIsStoredAgainOnlyWhenItIsNotablyOlder(t *testing.T) {
+	for watched, want := range map[time.Duration]bool{124 * time.Millisecond: false, 125 * time.Millisecond: true} {
+		s := stateWithAttempts(1)
+		s.importTimers(timersAfterWatching(1))
+		began := time.Unix(100, 0)
+		leaseTimers{}.observe(s, time.Time{}, began)
+		now := stableBoundsAt(time.Hour + time.Minute)
+		now.inexact = true
+		now.local = began.Add(watched)
+		if got := s.hasUnsavedTimers(now); got != want {
+			t.Errorf("%v after it has read the timer, a waiter would store it: %v, want %v", watched, got, want)
+		}
+	}
+}
