@@ -93,6 +93,7 @@ type Server struct {
 	Mute      atomic.Bool
 	DropNext  atomic.Bool  // silently drop the connection of the next PING
 	CloseNext atomic.Bool  // close the connection of the next other command, before its reply
+	NoScripts atomic.Bool  // reply NOSCRIPT to EVALSHA
 	Reply     atomic.Value // a string: its reply to anything else; default: an error
 	Slots     atomic.Value // a string: its reply to CLUSTER SLOTS; default: as to anything else
 	Delay     atomic.Int64 // before each reply after the handshake, in nanoseconds
@@ -176,6 +177,9 @@ func (srv *Server) serve(c net.Conn) {
 			}
 			if fixed, ok := srv.Reply.Load().(string); ok {
 				reply = fixed
+			}
+			if name == "evalsha" && srv.NoScripts.Load() {
+				reply = "-NOSCRIPT No matching script\r\n"
 			}
 			if slots, ok := srv.Slots.Load().(string); ok && last == "slots" {
 				srv.SlotsSent.Add(1)

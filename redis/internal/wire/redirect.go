@@ -39,6 +39,10 @@ func (d *Deployment) followRedirects(c *Call) {
 		d.cluster.ReloadState(ctx)
 	}
 	c.Clock = new(Clock) // Another node replies, by its own clock.
+	if c.isRenewal() {
+		// The other node may lack the script. NOSCRIPT would cost two more round trips, which a slow renewal cannot afford.
+		c.withSource = true
+	}
 	giveUp := time.Now().Add(d.moveTimeout(c))
 	if c.WaitReplicas {
 		d.followWithWait(ctx, c, c.client, giveUp)
