@@ -45,7 +45,8 @@
 // A store with several servers, such as Kubernetes or MongoDB, has an [InexactClock]. There a hold expires once it
 // has been seen unrenewed for its whole lease, whatever any clock shows. Holders and waiters add up the times for
 // which they have watched the hold in [Record].Timers, so none of them has to live that long. A waiter follows a
-// dead holder at most one lease after it has first seen that holder's last renewal.
+// dead holder at most one lease after it has first seen that holder's last renewal. A waiter that is killed
+// leaves its own entry, which the next one must watch in the same way.
 //
 // Two kinds of callers would give up before that. They also get a dead holder's lock once the store's clock shows
 // that the lease and the allowed skew (clock_skew) have passed since the last renewal:
@@ -65,7 +66,7 @@
 // skew of 24 hours, long waits watch every holder of the last day.
 //
 // If you cannot trust the clocks, wait without a deadline, or for two leases. A wait of just one lease may end
-// before a slow server grants the lock; the next wait then gets it. What counts is the time that is left when the
+// just before the server grants the lock; the next wait then gets it. What counts is the time that is left when the
 // call asks the server for that lock: after the earlier locks of AcquireAll, and after the waiters ahead of it in
 // the same process.
 //
