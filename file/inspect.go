@@ -111,14 +111,17 @@ func (i inspector) readDir(ctx context.Context) (files []string, permits map[str
 // and its gate.
 func (i inspector) appendStatus(all []core.Status, o lockdir.Object, main fileState, permits []string) (_ []core.Status, err error) {
 	st := core.Status{Name: o.Name, Kind: o.Kind, Holders: main.holders}
+	st.Waiters, err = i.waiters(o, main)
+	if err != nil {
+		return nil, err
+	}
+	awaited := len(st.Waiters) > 0
 	if o.Kind == core.KindSemaphore {
 		st.Limit = main.limit
-		st.Holders, err = i.permitHolders(permits)
-		if err != nil {
-			return nil, err
-		}
+		st.Holders, err = i.permitHolders(permits, awaited)
+	} else if awaited && len(st.Holders) == 0 {
+		st.Holders, err = i.holdersWithoutEntry(o.Main)
 	}
-	st.Waiters, err = i.waiters(o, main)
 	if err != nil {
 		return nil, err
 	}
@@ -128,10 +131,35 @@ func (i inspector) appendStatus(all []core.Status, o lockdir.Object, main fileSt
 	return all, nil
 }
 
-// permitHolders returns the holders of a semaphore's permit files, ordered by token.
-func (i inspector) permitHolders(files []string) (holders []core.Holder, err error) {
+// holdersWithoutEntry returns one unknown holder if a file is locked although it has named no holder. The cause is
+// flock(1), or a process that is paused between its lock and its entry.
+//
+// The test locks the file for a moment, which could make a try fail. So call it only for an object that has a
+// waiter, to whom tries yield anyway.
+func (i inspector) holdersWithoutEntry(file string) ([]core.Holder, error) {
+	f, err := flock.OpenExisting(i.Dir.Join(file))
+	if err != nil {
+		return nil, ignoreMissing(err)
+	}
+	defer f.Close()
+	if locked, err := i.Dir.IsLocked(f); !locked {
+		return nil, err
+	}
+	again, err := i.read(file) // The waiter may have been granted the object since the first read.
+	if err != nil || len(again.holders) > 0 {
+		return again.holders, err
+	}
+	return make([]core.Holder, 1), nil
+}
+
+// permitHolders returns the holders of a semaphore's permit files, ordered by token. awaited says that the
+// semaphore has a waiter.
+func (i inspector) permitHolders(files []string, awaited bool) (holders []core.Holder, err error) {
 	for _, file := range files {
 		permit, err := i.read(file)
+		if err == nil && awaited && len(permit.holders) == 0 {
+			permit.holders, err = i.holdersWithoutEntry(file)
+		}
 		if err != nil {
 			return nil, err
 		}

@@ -103,8 +103,9 @@ func (p *Provider) Path(kind core.Kind, name string) string {
 
 // Inspect implements core.Inspector. It reads what the holders have written into their files.
 // If a file names a holder, Inspect tries its lock, to find out whether the holder has died. It
-// reports only the next waiter, and only the first 14 readers of a lock. It never reports a
-// reader that uses the file without this library.
+// reports only the next waiter, and only the first 14 readers of a lock. A holder that has written
+// nothing, such as flock(1) or a process that was paused in the middle of its acquire, is reported
+// only while somebody waits and the file names no other holder, and then as a zero core.Holder.
 func (p *Provider) Inspect(ctx context.Context, name string) ([]core.Status, error) {
 	defer runtime.KeepAlive(p)
 	if err := driver.CheckName(name); err != nil {
