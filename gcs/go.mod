@@ -4,6 +4,6 @@ go 1.27.0
 
 require (
 	cloud.google.com/go/compute/metadata v0.3.0
-	github.com/distlock/distlock-go/core v0.0.0-20270108095606-bc3db67a5142
+	github.com/distlock/distlock-go/core v0.0.0-20270108103305-8eb7c4032c8d
 	golang.org/x/oauth2 v0.27.0
 )
