@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
@@ -131,25 +132,43 @@ func (i inspector) appendStatus(all []core.Status, o lockdir.Object, main fileSt
 	return all, nil
 }
 
-// holdersWithoutEntry returns one unknown holder if a file is locked although it has named no holder. The cause is
-// flock(1), or a process that is paused between its lock and its entry.
+// entryDelay is for how long a file must stay locked without an entry to have an unknown holder. Every holder is
+// in that state for some microseconds, just after it has locked the file and just before it unlocks it.
+const entryDelay = 20 * time.Millisecond
+
+// holdersWithoutEntry returns one unknown holder if a file stays locked although it names no holder. The cause is
+// flock(1), or a process that is paused between its lock and its entry. If a holder writes its entry meanwhile, that
+// holder is returned.
 //
-// The test locks the file for a moment, which could make a try fail. So call it only for an object that has a
-// waiter, to whom tries yield anyway.
+// The test locks the file for a moment, which can make a try fail. So call it only for an object that has a
+// waiter, for whom a try may be refused anyway.
 func (i inspector) holdersWithoutEntry(file string) ([]core.Holder, error) {
-	f, err := flock.OpenExisting(i.Dir.Join(file))
-	if err != nil {
-		return nil, ignoreMissing(err)
+	before, locked, err := i.probe(file)
+	if !locked || len(before.holders) > 0 {
+		return before.holders, err
 	}
-	defer f.Close()
-	if locked, err := i.Dir.IsLocked(f); !locked {
-		return nil, err
-	}
-	again, err := i.read(file) // The waiter may have been granted the object since the first read.
-	if err != nil || len(again.holders) > 0 {
-		return again.holders, err
+	time.Sleep(entryDelay)
+	after, locked, err := i.probe(file)
+	sameHolder := locked && after.lastEntry == before.lastEntry
+	if !sameHolder || len(after.holders) > 0 {
+		return after.holders, err
 	}
 	return make([]core.Holder, 1), nil
+}
+
+// probe reports whether a file is locked, and then also returns its contents. locked is false after an error.
+func (i inspector) probe(file string) (s fileState, locked bool, err error) {
+	f, err := flock.OpenExisting(i.Dir.Join(file))
+	if err != nil {
+		return s, false, ignoreMissing(err)
+	}
+	defer f.Close()
+	locked, err = i.Dir.IsLocked(f)
+	if !locked {
+		return s, false, err
+	}
+	s, err = i.read(file)
+	return s, err == nil, err
 }
 
 // permitHolders returns the holders of a semaphore's permit files, ordered by token. awaited says that the
@@ -217,6 +236,8 @@ type fileState struct {
 	limit   int // of the semaphore's last user
 	permits int // how many were ever held at a time
 
+	lastEntry uint64 // when the latest entry was written, in Unix ns, even if its hold has ended
+
 	anonymous bool // the file is held on SMB, where nobody can read a writer's entry, and a reader cannot write one
 }
 
@@ -277,6 +298,7 @@ func (i inspector) readContents(f *flock.File) (s fileState, err error) {
 	s.limit = int(word(lockfile.AtLimit))
 	s.permits = int(min(word(lockfile.AtPermits), maxPermits))
 	for entry := range lockfile.MaxEntries {
+		s.lastEntry = max(s.lastEntry, word(lockfile.EntryAt(entry)+lockfile.EntrySince))
 		if h, ok := lockfile.ReadEntry(b, entry); ok && !i.Machine.Dead(b, entry) {
 			s.holders = append(s.holders, h)
 		}

@@ -2,9 +2,12 @@ package file
 
 import (
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/file/internal/lockdir"
+	"github.com/distlock/distlock-go/file/internal/lockfile"
 )
 
 // A process can be paused after it has locked a file, and before it has written its entry. An operator who looks
@@ -50,6 +53,54 @@ func TestInspectShowsAHolderWithoutAnEntryToExplainAWait(t *testing.T) {
 			}
 			lf.Unlock()
 			release(t, granted(t, got))
+		})
+	}
+}
+
+// Every holder is without an entry for a moment. An operator must not take that for an unknown owner, and break it.
+func TestInspectShowsNoUnknownOwnerForAHolderThatGoesOn(t *testing.T) {
+	// The file is locked without an entry when each of these begins.
+	steps := map[string]func(*testing.T, *Provider, *lockfile.File){
+		"it unlocks": func(_ *testing.T, _ *Provider, lf *lockfile.File) { lf.Unlock() },
+		"another hold passes, and a third holder has no entry yet": func(t *testing.T, p *Provider, lf *lockfile.File) {
+			lf.Unlock()
+			p.store.Files.Retain(lf) // The claim takes over this reference.
+			const shared = false
+			claim, err := lockfile.TryClaim(t.Context(), p.store, lf, lf, shared)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := claim.Release(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			if err := lf.TryLock(); err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(lf.Unlock)
+		},
+	}
+	for name, goOn := range steps {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p := provider(t, t.TempDir(), &Options{Polling: true})
+				file := lockdir.NewObject(core.KindLock, "a").Main
+				lf, err := p.store.Files.Get(file, "a")
+				if err != nil {
+					t.Fatal(err)
+				}
+				t.Cleanup(func() { p.store.Files.Put(lf) })
+				if err := lf.TryLock(); err != nil {
+					t.Fatal(err)
+				}
+				go func() {
+					if holders, err := (inspector{p.store}).holdersWithoutEntry(file); err != nil || len(holders) > 0 {
+						t.Errorf("the holders are %+v, %v; want none", holders, err)
+					}
+				}()
+				synctest.Sleep(time.Millisecond)
+				goOn(t, p, lf)
+				synctest.Sleep(time.Second)
+			})
 		})
 	}
 }

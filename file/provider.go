@@ -106,6 +106,7 @@ func (p *Provider) Path(kind core.Kind, name string) string {
 // reports only the next waiter, and only the first 14 readers of a lock. A holder that has written
 // nothing, such as flock(1) or a process that was paused in the middle of its acquire, is reported
 // only while somebody waits and the file names no other holder, and then as a zero core.Holder.
+// To find such a holder, Inspect locks the file for some microseconds, in which a TryAcquire fails.
 func (p *Provider) Inspect(ctx context.Context, name string) ([]core.Status, error) {
 	defer runtime.KeepAlive(p)
 	if err := driver.CheckName(name); err != nil {
