@@ -26,6 +26,7 @@ func TestErrorReasons(t *testing.T) {
 		"TRYAGAIN Multiple keys request during rehashing of slot":           ClusterDown,
 		"MASTERDOWN Link with MASTER is down":                               ReadOnly,
 		"NOREPLICAS Not enough good replicas to write.":                     NoReplicas,
+		"UNBLOCKED force unblock from blocking operation":                   NoReplicas,
 		"WRONGTYPE Operation against a key holding the wrong kind of value": WrongType,
 		"MOVED 3999 127.0.0.1:6381":                                         WrongMode,
 		"CROSSSLOT Keys in request don't hash to the same slot":             WrongMode,

@@ -101,6 +101,7 @@ func classify(err error) (reason Reason, remedy string) {
 		{errors.Is(err, wire.ErrNoNode), ClusterDown, cmp.Or(networkRemedy(err), "no node of the cluster could be asked for its slots")},
 		{goredis.IsMasterDownError(err), ReadOnly, "the replica has lost its master"},
 		{goredis.IsNoReplicasError(err), NoReplicas, "min-replicas-to-write is not met"},
+		{goredis.HasErrorPrefix(err, "UNBLOCKED force unblock"), NoReplicas, "the master was replaced before its replicas had acknowledged the lock; try again"},
 		{goredis.HasErrorPrefix(err, "WRONGTYPE"), WrongType, "another program writes to keys of this namespace, or to the key of a raw name; choose another one"},
 		{goredis.HasErrorPrefix(err, "MOVED"), WrongMode, "this is a cluster; use a cluster client, which is mode=cluster in a URL"},
 		{wire.IsCrossSlot(err), WrongMode, "the keys of one lock fell into several slots; the HashTag option must return the same for the same name"},
