@@ -65,6 +65,7 @@ type Options struct {
 	// ReplicaAcks makes an acquire wait until that many replicas have
 	// acknowledged the lock. If too few do, the acquire fails with an error that matches
 	// core.ErrUnavailable. A failover is then less likely to lose a lock, but still can; prefer Failover.
+	// On a cluster, a value that counts all replicas of a master also stops the grants of a master that was replaced.
 	// Default: 0, off.
 	ReplicaAcks int
 

@@ -16,6 +16,10 @@ import (
 //
 // A master is replaced after two seconds of silence. By then all leases that the replica may have
 // missed have expired, but it may also have missed a value.
+//
+// A frozen master that resumes acts as a master until it hears from another node. The manual promises
+// that it grants nothing only if all processes set replica_acks. So a round either gives them that
+// option, or keeps the former master from writing. No overlap is excused in either case.
 func (b *backend) cluster(ctx context.Context) error {
 	c, err := testenv.StartRedisCluster(ctx, testenv.RedisClusterConfig{Replicas: 1, RedisConfig: testenv.RedisConfig{
 		Settings: map[string]string{"repl-ping-replica-period": "1"}, // A replica that has not heard from its master yet is not promoted.
@@ -27,19 +31,12 @@ func (b *backend) cluster(ctx context.Context) error {
 	b.redisClients("cluster", failoverLease, false, func(route) []string { return c.Addrs() })
 	b.enableExports()
 	keep := b.keepsData()
-	if pickClient := b.client; keep { // Otherwise a master is without its replica for long.
-		b.client = func(d *picker, l route) Client {
-			c := pickClient(d, l)
-			if d.pick("replica_acks", "0", "1") == "0" {
-				return c
-			}
-			if c.Redis != nil {
-				c.Redis.ReplicaAcks = 1
-			} else {
-				c.URL += "&replica_acks=1"
-			}
-			return c
-		}
+	formerMasterWrites := !keep && b.roundSettings.pick("former_master", "writes", "paused") == "writes"
+	switch {
+	case keep:
+		b.pickReplicaAcks("0", "1")
+	case formerMasterWrites:
+		b.pickReplicaAcks("1")
 	}
 	const shards, hashSlots = 3, 16384
 	known := make(map[string]int)
@@ -86,16 +83,15 @@ func (b *backend) cluster(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			err = b.checkFailover(func() error {
-				return errors.Join(master.Pause(), awaitReply(&replica.Server, "role:master", "INFO", "replication"))
+			return b.checkFailover(func() error {
+				if formerMasterWrites {
+					return replaceFrozen(master, replica)
+				}
+				if err := redisCommand(master, "CLIENT", "PAUSE", time.Hour.Milliseconds(), "WRITE")(); err != nil {
+					return err
+				}
+				return errors.Join(replaceFrozen(master, replica), redisCommand(master, "CLIENT", "UNPAUSE")())
 			})
-			// When the old master resumes, it acts as a master until it hears from another node.
-			b.allowEarlyExpiry(failoverLease)
-			defer b.allowEarlyExpiry(0)
-			if err = errors.Join(err, master.Continue()); err != nil {
-				return err
-			}
-			return awaitReply(&master.Server, "role:slave", "INFO", "replication")
 		}},
 	}
 	if keep {
@@ -113,6 +109,38 @@ func (b *backend) cluster(ctx context.Context) error {
 		return left, err
 	}
 	return nil
+}
+
+// pickReplicaAcks makes each process pick one of the values for the option replica_acks.
+func (b *backend) pickReplicaAcks(values ...string) {
+	pickClient := b.client
+	b.client = func(d *picker, l route) Client {
+		c := pickClient(d, l)
+		if d.pick("replica_acks", values...) == "0" {
+			return c
+		}
+		if c.Redis != nil {
+			c.Redis.ReplicaAcks = 1
+		} else {
+			c.URL += "&replica_acks=1"
+		}
+		return c
+	}
+}
+
+// replaceFrozen freezes a master until its replica has replaced it, and returns when the former master is a
+// replica. The freeze lasts up to a lease longer, so that some processes use the new master while the requests
+// of others still wait at the former one.
+func replaceFrozen(master, replica *testenv.Redis) error {
+	if err := master.Pause(); err != nil {
+		return err
+	}
+	err := awaitReply(&replica.Server, "role:master", "INFO", "replication")
+	time.Sleep(rand.N(failoverLease))
+	if err = errors.Join(err, master.Continue()); err != nil {
+		return err
+	}
+	return awaitReply(&master.Server, "role:slave", "INFO", "replication")
 }
 
 // promote makes a replica replace its master. The masters do not vote for some seconds after the

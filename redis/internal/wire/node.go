@@ -192,6 +192,7 @@ func (n *node) deliver(c *Call, received time.Time) {
 // A master that was frozen replies to what it has received before it learns that it was replaced,
 // and its grants and renewals are worthless. So a late reply counts only if the node is still the
 // master of the key. The hash slots are up to date, because they were reloaded while the node was silent.
+// A request that was sent just before the master resumed has a prompt reply, which only Config.Replicas can refuse.
 func (n *node) rejectIfFormerMaster(c *Call, received time.Time) {
 	late := received.Sub(c.Sent) > n.silenceLimit()
 	if late && n.cluster.Master(c.routingKey()) != n.client {
