@@ -64,5 +64,5 @@ func (c *Claimer) checkReplicas(call *wire.Call) error {
 		return nil
 	}
 	err := fmt.Errorf("%d of %d replicas acknowledged the lock within %v", call.Replicas, want, c.provider.opts.ReplicaTimeout)
-	return c.provider.explain(NoReplicas, "the lock was released", err)
+	return c.provider.explain(NoReplicas, "the lock was released; start the replicas that are missing, or ask for fewer", err)
 }
