@@ -141,7 +141,7 @@ const entryDelay = 20 * time.Millisecond
 // holder is returned.
 //
 // The test locks the file for a moment, which can make a try fail. So call it only for an object that has a
-// waiter, for whom a try may be refused anyway.
+// waiter. Tries yield to that waiter anyway, unless it has stalled or has a smaller limit.
 func (i inspector) holdersWithoutEntry(file string) ([]core.Holder, error) {
 	before, locked, err := i.probe(file)
 	if !locked || len(before.holders) > 0 {
