@@ -5,7 +5,7 @@ go 1.27.0
 require (
 	github.com/Azure/azure-sdk-for-go/sdk/azcore v1.23.3
 	github.com/Azure/azure-sdk-for-go/sdk/azidentity v1.15.0
-	github.com/distlock/distlock-go/core v0.0.0-20270108103305-8eb7c4032c8d
+	github.com/distlock/distlock-go/core v0.0.0-20270108120709-4d0d9863f5ed
 )
 
 require (

@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.27.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20270108103305-8eb7c4032c8d
+require github.com/distlock/distlock-go/core v0.0.0-20270108120709-4d0d9863f5ed

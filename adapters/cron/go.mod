@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/adapters/cron
 go 1.27.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270108103305-8eb7c4032c8d
+	github.com/distlock/distlock-go/core v0.0.0-20270108120709-4d0d9863f5ed
 	github.com/robfig/cron/v3 v3.0.1
 )
