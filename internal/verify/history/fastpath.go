@@ -18,28 +18,37 @@ import (
 //
 // Where each token must be greater than all before, the grants have the order of the
 // tokens, so none can be later than that of any greater token: from the greatest token
-// down, each grant is placed as late as possible before the next.
+// down, each grant is placed as late as possible before the next. That is also right for a
+// hold that ended before its acquire returned. It ends at once, and between two grants
+// others only leave, so it finds the most room at the latest instant.
 func (o Object) legalWithoutSearch(p segment) bool {
 	if o.Strict || o.Kind == Resource {
 		return false
 	}
-	ends := make(map[int]int64)
-	for _, m := range p.steps {
-		if m.effect == free {
-			ends[m.hold] = m.call
-		}
-	}
 	order := make([]timedStep, len(p.steps))
+	takes := make(map[int]*timedStep) // by the number of the hold
 	for i, m := range p.steps {
 		order[i] = timedStep{m, m.ret}
-		if m.effect == free {
-			order[i].at = m.call
-		} else if end, known := ends[m.hold]; known && end < m.ret {
-			order[i].at = max(m.call, end)
+		if m.effect == take {
+			takes[m.hold] = &order[i]
 		}
 	}
 	if o.Tokens == Increasing {
 		byToken(order)
+	}
+	for i, m := range p.steps {
+		if m.effect != free {
+			continue
+		}
+		order[i].at = m.call
+		grant := takes[m.hold]
+		if grant == nil || grant.at <= m.call {
+			continue
+		}
+		if o.Tokens != Increasing { // Nothing says when the grant was, so try the time of the end.
+			grant.at = max(grant.call, m.call)
+		}
+		order[i].at = grant.at
 	}
 	slices.SortStableFunc(order, func(a, b timedStep) int { return cmp.Compare(a.at, b.at) })
 	s := p.from
