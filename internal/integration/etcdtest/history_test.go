@@ -176,7 +176,11 @@ func TestNightlyAllMembersLoseTheirData(t *testing.T) {
 	h := acquire(t, p.NewLock("a"))
 	require.NoError(t, e.Wipe(t.Context(), ""))
 	awaitReplies(t, p)
-	requireLost(t, h, "went back from")
+	// The provider may find that the lease is gone before all endpoints have confirmed the smaller revision.
+	requireLost(t, h, "etcd")
+	eventually(t, "the provider knows that the revision went back", func() bool {
+		return strings.Contains(warnings(t, p), "went back from")
+	})
 	require.NoError(t, acquire(t, p.NewLock("a")).Release(testContext(t)))
 	require.NotContains(t, warnings(t, p), "another cluster")
 }
