@@ -29,6 +29,12 @@ const goodWork = 45 * time.Second
 // longestHang is the length from which a failed call no longer counts as one that may have hung.
 const longestHang = 150 * time.Second
 
+// longestPause is the longest time between two calls of a function that keeps failing.
+const longestPause = time.Minute
+
+// askingTime is the time in which a member that lacks a partition asks for one and gets one.
+const askingTime = 20 * time.Second
+
 // runIncident lets the work of a group at rest fail in one way, without other faults, and judges how much of the
 // healthy work keeps running. With one seed, the backends have different incidents.
 func (g *groupRun) runIncident() {
@@ -117,9 +123,9 @@ func (g *groupRun) failOnePartition() {
 func (g *groupRun) failEverywhere() {
 	always := func(*node, string) error { return errPlanned }
 	outage := between(g.r, 10*time.Second, 30*time.Second)
-	if callsAreYoung := g.r.IntN(2) == 0; callsAreYoung { // They may have hung, so later calls must outlast them.
+	if callsAreYoung := g.r.IntN(2) == 0; callsAreYoung {
 		g.cause(outage, always)
-		g.expectRestAfter(outage + groupRecovery + longestHang)
+		g.expectRestAfterHangs(outage)
 	}
 	time.Sleep(longestHang + goodWork)
 	g.cause(outage, always)
@@ -129,6 +135,15 @@ func (g *groupRun) failEverywhere() {
 		g.cause(2*troubleInterval, always)
 		time.Sleep(10 * time.Second)
 	})
+}
+
+// expectRestAfterHangs follows an outage of that length, whose calls may have hung. A member may keep a partition
+// beyond its share until the pause has ended and a call has outlasted the failed one. The work must go on meanwhile.
+func (g *groupRun) expectRestAfterHangs(outage time.Duration) {
+	even := time.Now().Add(longestPause + longestHang + goodWork + askingTime)
+	time.Sleep(outage + groupRecovery)
+	g.expectUptime("the time after an outage", 0.95, g.list, func() { time.Sleep(longestHang) })
+	g.expectRestAfter(time.Until(even))
 }
 
 func (g *groupRun) breakOneMember() {
