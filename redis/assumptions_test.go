@@ -18,7 +18,6 @@ func (c choppedConn) Read(b []byte) (int, error) {
 	return c.Conn.Read(b[:min(len(b), len(">3\r\n$7\r\nmess"))])
 }
 
-// go-redis before 9.20.1 drops such a message.
 func TestAssumesGoRedisKeepsAMessageThatArrivesInPieces(t *testing.T) {
 	publisher := testserver.Client(t)
 	server := publisher.Options()

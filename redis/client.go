@@ -21,7 +21,7 @@ import (
 func (t *target) clientOptions() *goredis.Options {
 	timeout, _ := t.timeouts()
 	dialTimeout := t.poolDialTimeout()
-	return wire.WithPipelinePool(&goredis.Options{
+	return &goredis.Options{
 		Network:   t.network,
 		Addr:      t.addrs[0],
 		DB:        t.db,
@@ -41,11 +41,12 @@ func (t *target) clientOptions() *goredis.Options {
 		ReadTimeout:           timeout,
 		WriteTimeout:          timeout,
 
-		PoolSize:        t.pool,
-		PoolTimeout:     timeout,
-		ConnMaxIdleTime: t.driver.connMaxIdleTime,
-		ConnMaxLifetime: t.driver.connMaxLifetime,
-	}, wire.NoPipelinePool)
+		PoolSize:         t.pool,
+		PoolTimeout:      timeout,
+		ConnMaxIdleTime:  t.driver.connMaxIdleTime,
+		ConnMaxLifetime:  t.driver.connMaxLifetime,
+		PipelinePoolSize: wire.NoPipelinePool,
+	}
 }
 
 // client returns a client with the options o. For a cluster, they are copied to the options of a cluster client.
@@ -53,7 +54,7 @@ func (t *target) client(o *goredis.Options) goredis.UniversalClient {
 	if t.mode != "cluster" {
 		return goredis.NewClient(o)
 	}
-	return goredis.NewClusterClient(wire.WithPipelinePool(&goredis.ClusterOptions{
+	return goredis.NewClusterClient(&goredis.ClusterOptions{
 		Addrs:     slices.Clone(t.addrs),
 		Protocol:  o.Protocol,
 		TLSConfig: o.TLSConfig,
@@ -71,11 +72,12 @@ func (t *target) client(o *goredis.Options) goredis.UniversalClient {
 		ReadTimeout:           o.ReadTimeout,
 		WriteTimeout:          o.WriteTimeout,
 
-		PoolSize:        o.PoolSize,
-		PoolTimeout:     o.PoolTimeout,
-		ConnMaxIdleTime: o.ConnMaxIdleTime,
-		ConnMaxLifetime: o.ConnMaxLifetime,
-	}, wire.NoPipelinePool))
+		PoolSize:         o.PoolSize,
+		PoolTimeout:      o.PoolTimeout,
+		ConnMaxIdleTime:  o.ConnMaxIdleTime,
+		ConnMaxLifetime:  o.ConnMaxLifetime,
+		PipelinePoolSize: o.PipelinePoolSize,
+	})
 }
 
 // redLockClient returns the client for one server of a RedLock. The client uses the timeouts of the

@@ -271,7 +271,7 @@ func TestTheUsersLimiterAndConnections(t *testing.T) {
 	o.Limiter = &limiter
 	o.PoolSize = idle
 	o.ReadTimeout = time.Minute
-	wire.WithPipelinePool(o, wire.NoPipelinePool)
+	o.PipelinePoolSize = wire.NoPipelinePool
 	o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		c, err := new(net.Dialer).DialContext(ctx, network, addr)
 		return breakableConn{c, &broken}, err

@@ -6,7 +6,6 @@ import (
 	"flag"
 	"net/url"
 	"os"
-	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -23,22 +22,11 @@ import (
 // defaultLease is the lease of a provider whose options name none.
 const defaultLease = 15 * time.Second
 
-// collectingFailedLogins runs the tests. Before 9.23 the driver leaves the socket of a failed login to the garbage
-// collector, which may not run during the check for leaks.
-type collectingFailedLogins struct{ m *testing.M }
-
-func (c collectingFailedLogins) Run() int {
-	if goredis.Version() < "9.23" {
-		defer runtime.GC()
-	}
-	return c.m.Run()
-}
-
 // TestMain fails if goroutines or descriptors are left in the end. It also serves as the second
 // process of the suite, which gets a URL, or the variable and the namespace of a configured client.
 func TestMain(m *testing.M) {
 	logging.Disable() // The driver's logs of failed dials would hide a test failure.
-	locktest.Main(locktest.Tidy(collectingFailedLogins{m}), func(process string, o core.Observer) (core.Provider, error) {
+	locktest.Main(locktest.Tidy(m), func(process string, o core.Observer) (core.Provider, error) {
 		variable, namespace, configured := strings.Cut(process, " ")
 		if !configured {
 			return openURL(process, o)

@@ -4,10 +4,11 @@ go 1.27.0
 
 require (
 	github.com/distlock/distlock-go/core v0.0.0-20270108120709-4d0d9863f5ed
-	github.com/redis/go-redis/v9 v9.20.1
+	github.com/redis/go-redis/v9 v9.23.0
 )
 
 require (
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
-	go.uber.org/atomic v1.11.0 // indirect
+	go.uber.org/atomic v1.12.0 // indirect
+	golang.org/x/sys v0.48.0 // indirect
 )

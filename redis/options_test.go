@@ -12,7 +12,6 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/locktest"
-	"github.com/distlock/distlock-go/redis/internal/wire"
 )
 
 func TestBadOptions(t *testing.T) {
@@ -113,7 +112,7 @@ func TestAServerOfARedLockHasOnePool(t *testing.T) {
 	}
 	client := target.redLockClient()
 	defer client.Close()
-	if wire.PipelinePoolOf(client) != (wire.PipelinePool{}) {
+	if client.PoolStats().PipelineStats != nil {
 		t.Error("the client has a pool for pipelines")
 	}
 }

@@ -147,7 +147,6 @@ func TestCloseWhileTheServerIsSilent(t *testing.T) {
 			Addr: "127.0.0.1:1", DialerRetries: 1, MaxRetries: -1, ContextTimeoutEnabled: true, DialTimeout: 5 * time.Second, ReadTimeout: 5 * time.Second,
 			Dialer: func(context.Context, string, string) (net.Conn, error) {
 				here, there := net.Pipe()
-				t.Cleanup(func() { _ = here.Close() }) // Before 9.23 the driver leaves a failed login to the garbage collector.
 				go func() {
 					_, _ = io.Copy(io.Discard, there) // Until the client hangs up.
 					_ = there.Close()

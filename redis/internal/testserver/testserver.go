@@ -112,20 +112,17 @@ func New(t *testing.T) *Server {
 		t.Fatal(err)
 	}
 	m := &Server{Listener: l}
-	open, closeConns := context.WithCancel(context.WithoutCancel(t.Context()))
 	m.conns.Go(func() {
 		for {
 			c, err := l.Accept()
 			if err != nil {
 				return
 			}
-			context.AfterFunc(open, func() { _ = c.Close() })
 			m.conns.Go(func() { m.serve(c) })
 		}
 	})
 	t.Cleanup(func() {
 		_ = l.Close()
-		closeConns() // Before 9.23 the driver leaves the connection of a failed login to the garbage collector.
 		m.conns.Wait()
 	})
 	return m

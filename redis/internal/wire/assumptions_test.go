@@ -93,15 +93,32 @@ func TestAssumesGoRedisClosesASharedConnectionAfterATimeout(t *testing.T) {
 	}
 }
 
-// The fields of a pool for pipelines are found by name. If they were renamed, both counts would be wrong.
-func TestAssumesGoRedisNamesItsPoolForPipelines(t *testing.T) {
+// A provider keeps a list of its open connections, so not even the garbage collector would close such a socket.
+func TestAssumesGoRedisClosesTheSocketOfAFailedLogin(t *testing.T) {
+	var socket net.Conn
+	client, _ := pingClient(t, func(o *goredis.Options) {
+		o.Dialer = func(ctx context.Context, network, address string) (_ net.Conn, err error) {
+			socket, err = new(net.Dialer).DialContext(ctx, network, address)
+			return socket, err
+		}
+		o.OnConnect = func(context.Context, *goredis.Conn) error { return os.ErrPermission }
+	})
+	if err := client.Ping(t.Context()).Err(); !errors.Is(err, os.ErrPermission) {
+		t.Fatalf("the login has not failed: %v", err)
+	}
+	if err := socket.Close(); !errors.Is(err, net.ErrClosed) {
+		t.Error("the driver has left the socket open")
+	}
+}
+
+func TestAssumesGoRedisCountsItsPoolForPipelinesApart(t *testing.T) {
 	client, _ := pingClient(t, withDefaults)
 	pingPipeline(t.Context(), client)
 	if idle := (&node{client: client}).idlePipelineConns(); idle != 1 {
 		t.Errorf("a pipeline has left %d idle connections", idle)
 	}
 
-	client, _ = pingClient(t, func(o *goredis.Options) { WithPipelinePool(o, NoPipelinePool) })
+	client, _ = pingClient(t, func(o *goredis.Options) { o.PipelinePoolSize = NoPipelinePool })
 	pingPipeline(t.Context(), client)
 	if idle := client.PoolStats().IdleConns; idle != 1 {
 		t.Errorf("without a pool for pipelines, the main pool has %d idle connections", idle)
@@ -200,7 +217,7 @@ func TestAssumesGoRedisSubscribesAgainAfterABrokenConnection(t *testing.T) {
 }
 
 func TestAssumesGoRedisDropsAConnectionByTheFirstReplyOfAPipeline(t *testing.T) {
-	client, server := pingClient(t, func(o *goredis.Options) { WithPipelinePool(o, NoPipelinePool) })
+	client, server := pingClient(t, func(o *goredis.Options) { o.PipelinePoolSize = NoPipelinePool })
 	server.Reply.Store("-READONLY You can't write against a read only replica.\r\n")
 	pipe := client.Pipeline()
 	pipe.Incr(t.Context(), "key")

@@ -53,15 +53,11 @@ func withFullPools(t *testing.T, f func(*testing.T, *Deployment, *balancer)) {
 			synctest.Test(t, func(t *testing.T) {
 				b := new(balancer)
 				b.delay.Store(int64(time.Millisecond))
-				size := 20
-				if c.pipelinePool == 0 && goredis.Version() < "9.23" {
-					size += defaultPipelinePool // An older driver takes these connections from its only pool.
-				}
-				client := goredis.NewClient(WithPipelinePool(&goredis.Options{
+				client := goredis.NewClient(&goredis.Options{
 					Addr: "127.0.0.1:0", Dialer: b.dial, Protocol: 2, DisableIdentity: true,
-					PoolSize: size, ContextTimeoutEnabled: c.byContext,
+					PoolSize: 20, PipelinePoolSize: c.pipelinePool, ContextTimeoutEnabled: c.byContext,
 					MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
-				}, c.pipelinePool))
+				})
 				defer client.Close()
 				d := newTestDeployment(t, client, 5*time.Second)
 				defer d.Close(nil)

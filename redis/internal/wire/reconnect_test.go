@@ -67,7 +67,7 @@ func clientWithFailingConns(t *testing.T, pipelinePool int) (*goredis.Client, fu
 	var mu sync.Mutex
 	var all []*failingConn
 	o := *testserver.Client(t).Options()
-	WithPipelinePool(&o, pipelinePool)
+	o.PipelinePoolSize = pipelinePool
 	o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, network, addr)
 		a := &failingConn{Conn: conn}

@@ -26,7 +26,6 @@ func newCluster(t *testing.T, serve func(net.Conn), replaced func() bool) *Deplo
 		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
 		Dialer: func(context.Context, string, string) (net.Conn, error) {
 			ours, theirs := net.Pipe()
-			t.Cleanup(func() { _ = ours.Close() }) // Before 9.23 the driver leaves a failed login to the garbage collector.
 			go serve(theirs)
 			return ours, nil
 		},
@@ -54,9 +53,7 @@ func newOwnCluster(t *testing.T, first, second *testserver.Server) (d *Deploymen
 		Addrs: []string{"127.0.0.1:1"}, Protocol: 2, DisableIdentity: true, ContextTimeoutEnabled: true, MaxRetries: -1, ReadTimeout: time.Minute,
 		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
 		Dialer: func(_ context.Context, _, address string) (net.Conn, error) {
-			conn := servers[address].Pipe()
-			context.AfterFunc(t.Context(), func() { _ = conn.Close() }) // Before 9.23 the driver leaves a failed login to the garbage collector.
-			return conn, nil
+			return servers[address].Pipe(), nil
 		},
 	})
 	d = newTestDeployment(t, client, 5*time.Second)

@@ -15,11 +15,11 @@ import (
 // newOwnServer returns a deployment with a client of the provider's own, and the balancer through which it connects.
 func newOwnServer(t *testing.T, pool int, timeout time.Duration) (d *Deployment, b *balancer, closeAll func()) {
 	b = new(balancer)
-	client := goredis.NewClient(WithPipelinePool(&goredis.Options{
+	client := goredis.NewClient(&goredis.Options{
 		Addr: "127.0.0.1:0", Dialer: b.dial, Protocol: 2, DisableIdentity: true, ContextTimeoutEnabled: true, MaxRetries: -1,
-		PoolSize: pool, PoolTimeout: timeout,
+		PoolSize: pool, PoolTimeout: timeout, PipelinePoolSize: NoPipelinePool,
 		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
-	}, -1))
+	})
 	d = newTestDeployment(t, client, timeout)
 	d.OwnClient()
 	return d, b, func() {

@@ -30,7 +30,7 @@ func newCommand(ctx context.Context, args ...any) *command {
 	return &command{Cmd: goredis.NewCmd(ctx, args...)}
 }
 
-// A driver without NoRetry, as before 9.19, would repeat commands unnoticed, and so must not compile.
+// A driver without NoRetry would repeat commands unnoticed, and so must not compile.
 var _ = goredis.Cmder.NoRetry
 
 // NoRetry implements goredis.Cmder.

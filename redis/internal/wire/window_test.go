@@ -33,17 +33,18 @@ func TestFewConnectionsWhileTheServerIsSilent(t *testing.T) {
 		const timeout, rounds = 100 * time.Millisecond, 20
 		var connections atomic.Int64
 		// With a pool for pipelines, chance would decide whether the driver repeats a login that times out.
-		client := goredis.NewClient(WithPipelinePool(&goredis.Options{
+		client := goredis.NewClient(&goredis.Options{
+			PipelinePoolSize: NoPipelinePool,
+
 			Protocol: 2, DisableIdentity: true, ContextTimeoutEnabled: true, MaxRetries: -1, ReadTimeout: timeout, WriteTimeout: timeout,
 			MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
 			Dialer: func(context.Context, string, string) (net.Conn, error) {
 				connections.Add(1)
 				ours, theirs := net.Pipe()
-				t.Cleanup(func() { _ = ours.Close() }) // Before 9.23 the driver leaves a failed login to the garbage collector.
 				go func() { _, _ = io.Copy(io.Discard, theirs) }()
 				return ours, nil
 			},
-		}, NoPipelinePool))
+		})
 		s := newTestDeployment(t, client, timeout)
 		ctx, cancel := context.WithTimeout(t.Context(), rounds*timeout)
 		defer cancel()
