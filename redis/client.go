@@ -77,6 +77,10 @@ func (t *target) client(o *goredis.Options) goredis.UniversalClient {
 		ConnMaxIdleTime:  o.ConnMaxIdleTime,
 		ConnMaxLifetime:  o.ConnMaxLifetime,
 		PipelinePoolSize: o.PipelinePoolSize,
+
+		// Every command for this client has a key. For its policies, go-redis 9.23 would fetch the server's table
+		// of commands at the first redirection, and a slow renewal has no time for that round trip.
+		DisableRoutingPolicies: true,
 	})
 }
 

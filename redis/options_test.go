@@ -12,6 +12,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/locktest"
+	"github.com/distlock/distlock-go/redis/internal/testserver"
 )
 
 func TestBadOptions(t *testing.T) {
@@ -102,6 +103,26 @@ func TestURLs(t *testing.T) {
 // summary returns the comparable fields of a target.
 func (t *target) summary() string {
 	return fmt.Sprintf("%q %q %q %q %q %q %d %d %d %v %+v", t.mode, t.network, t.addrs, t.user, t.password, t.master, t.db, t.protocol, t.pool, t.tls != nil, t.opts)
+}
+
+// A redirected renewal goes through the cluster client, and has no time for a request of the driver's own.
+func TestOurClusterClientFetchesNoTableOfCommands(t *testing.T) {
+	master := testserver.New(t)
+	host, port, _ := strings.Cut(master.Addr().String(), ":")
+	master.Slots.Store(fmt.Sprintf("*1\r\n*3\r\n:0\r\n:16383\r\n*2\r\n$%d\r\n%s\r\n:%s\r\n", len(host), host, port))
+	master.Reply.Store(":1\r\n")
+	target, err := parseURL("redis://"+master.Addr().String()+"?mode=cluster", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	client := target.client(target.clientOptions())
+	defer client.Close()
+	if err := client.Do(t.Context(), "incr", "key").Err(); err != nil {
+		t.Fatal(err)
+	}
+	if master.Tables.Load() > 0 {
+		t.Error("the client has sent COMMAND")
+	}
 }
 
 // The driver's second pool would double the connections to each server.

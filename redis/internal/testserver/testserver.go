@@ -100,6 +100,7 @@ type Server struct {
 	Pings     atomic.Int64
 	Others    atomic.Int64
 	SlotsSent atomic.Int64 // how many of the others were answered with Slots
+	Tables    atomic.Int64 // how many of the others were COMMAND, which asks for the table of commands
 	conns     sync.WaitGroup
 }
 
@@ -169,6 +170,9 @@ func (srv *Server) serve(c net.Conn) {
 		case "hello", "client":
 		default:
 			srv.Others.Add(1)
+			if name == "command" {
+				srv.Tables.Add(1)
+			}
 			if srv.CloseNext.Swap(false) {
 				return
 			}

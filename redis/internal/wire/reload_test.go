@@ -51,6 +51,7 @@ func newOwnCluster(t *testing.T, first, second *testserver.Server) (d *Deploymen
 	servers := map[string]*testserver.Server{"127.0.0.1:1": first, "127.0.0.1:2": second}
 	client := goredis.NewClusterClient(&goredis.ClusterOptions{
 		Addrs: []string{"127.0.0.1:1"}, Protocol: 2, DisableIdentity: true, ContextTimeoutEnabled: true, MaxRetries: -1, ReadTimeout: time.Minute,
+		DisableRoutingPolicies:   true,
 		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
 		Dialer: func(_ context.Context, _, address string) (net.Conn, error) {
 			return servers[address].Pipe(), nil
