@@ -196,7 +196,7 @@ func TestAssumesGoRedisSetsTheErrorOfARedirection(t *testing.T) {
 	cmd := newCommand(t.Context(), "incr", "key")
 	pipe := cluster.Pipeline()
 	_ = pipe.Process(t.Context(), cmd)
-	if _, err := pipe.Exec(t.Context()); err != nil || !cmd.redirected {
+	if _, err := pipe.Exec(t.Context()); err != nil || cmd.redirection == nil {
 		t.Errorf("the command has not learnt of its redirection: %v", err)
 	}
 }

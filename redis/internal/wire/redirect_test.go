@@ -1,9 +1,12 @@
 package wire
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/distlock/distlock-go/redis/internal/testserver"
 )
@@ -41,4 +44,73 @@ func TestARedirectedRenewalNeedsNoRoundTripForItsScript(t *testing.T) {
 			t.Errorf("the renewal has failed: %v", err)
 		}
 	})
+}
+
+// newRedirectingCluster returns a user's client of a cluster in which every call gets the redirection "MOVED" or
+// "ASK", and the node that the redirection names.
+func newRedirectingCluster(t *testing.T, redirection string, maxRedirects int) (*goredis.ClusterClient, *testserver.Server) {
+	source := testserver.New(t)
+	target := testserver.New(t)
+	source.Reply.Store("-" + redirection + " 0 " + target.Addr().String() + "\r\n")
+	target.Reply.Store(":1\r\n")
+	cluster := goredis.NewClusterClient(&goredis.ClusterOptions{
+		Protocol: 2, DisableIdentity: true, MaxRedirects: maxRedirects,
+		ClusterSlots: func(context.Context) ([]goredis.ClusterSlot, error) {
+			return []goredis.ClusterSlot{{End: 16383, Nodes: []goredis.ClusterNode{{Addr: source.Addr().String()}}}}, nil
+		},
+	})
+	t.Cleanup(func() { _ = cluster.Close() })
+	return cluster, target
+}
+
+// sendTwoCalls sends two calls in one request, and returns them with their results.
+func sendTwoCalls(t *testing.T, cluster *goredis.ClusterClient) []*Call {
+	calls := []*Call{{Args: []any{"incr", "first"}}, {Args: []any{"incr", "second"}}}
+	r := newRequest(t.Context(), cluster, new(Config), withoutAsking, calls...)
+	r.exec(t.Context())
+	r.store(calls...)
+	return calls
+}
+
+// A call that kept the error of its redirection would count as not executed, and be sent again as if for the first time.
+func TestACallWhoseReplyIsLostAfterARedirectionMayHaveBeenExecuted(t *testing.T) {
+	for _, redirection := range []string{"MOVED", "ASK"} {
+		t.Run(redirection, func(t *testing.T) {
+			cluster, target := newRedirectingCluster(t, redirection, 3)
+			target.CloseNext.Store(true)
+			for _, c := range sendTwoCalls(t, cluster) {
+				if isRedirect(c.Err) || !MaybeExecuted(c.Err) {
+					t.Errorf("the error of %v: %v", c.Args, c.Err)
+				}
+			}
+		})
+	}
+}
+
+// An argumentReader is a hook that reads the arguments of a pipeline after its end, as one for logging does.
+type argumentReader struct{}
+
+func (argumentReader) DialHook(next goredis.DialHook) goredis.DialHook { return next }
+
+func (argumentReader) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook { return next }
+
+func (argumentReader) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []goredis.Cmder) error {
+		err := next(ctx, cmds)
+		for _, cmd := range cmds {
+			cmd.Args()
+		}
+		return err
+	}
+}
+
+func TestARedirectionThatTheDriverDoesNotFollowIsTheErrorOfTheCall(t *testing.T) {
+	const noRedirects = -1
+	cluster, _ := newRedirectingCluster(t, "ASK", noRedirects)
+	cluster.OnNewNode(func(node *goredis.Client) { node.AddHook(argumentReader{}) })
+	for _, c := range sendTwoCalls(t, cluster) {
+		if !isRedirect(c.Err) {
+			t.Errorf("the error of %v: %v", c.Args, c.Err)
+		}
+	}
 }

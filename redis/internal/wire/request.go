@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync/atomic"
@@ -13,7 +14,8 @@ import (
 // retry. The driver's client-side cache does not serve such commands either.
 type command struct {
 	*goredis.Cmd
-	redirected bool // a node of a cluster has replied MOVED or ASK
+	redirection  error // the latest MOVED or ASK that a node of a cluster has replied, or nil
+	isRedirected bool  // the command's present error is that redirection
 
 	first *command     // of the request, whose state applies to the commands of all its calls; nil for other commands
 	state atomic.Int32 // unwritten, written or withdrawn
@@ -37,7 +39,14 @@ var _ = goredis.Cmder.NoRetry
 func (*command) NoRetry() bool { return true }
 
 // Args implements goredis.Cmder.
+//
+// The driver reads the arguments to send a redirected command again, so Args clears the error of the redirection.
+// If the connection then breaks, the driver sets an error only on commands that have none. With its old error, a
+// command that may have been executed would count as refused.
 func (c *command) Args() []any {
+	if c.isRedirected {
+		c.SetErr(nil)
+	}
 	if c.first != nil {
 		c.first.state.CompareAndSwap(unwritten, written)
 		if c.first.state.Load() == withdrawn {
@@ -50,7 +59,10 @@ func (c *command) Args() []any {
 // SetErr implements goredis.Cmder. A cluster client sets the error of each redirection before
 // it follows the redirection.
 func (c *command) SetErr(err error) {
-	c.redirected = c.redirected || isRedirect(err)
+	c.isRedirected = isRedirect(err)
+	if c.isRedirected {
+		c.redirection = err
+	}
 	c.Cmd.SetErr(err)
 }
 
@@ -152,12 +164,14 @@ func (r *request) store(calls ...*Call) {
 		c.Result = cmd.Val()
 		c.Err = normalizeScriptError(cmd.Err())
 		if c.Err == nil && c.Result == nil {
-			c.Err = r.err // No connection was available, or the login or a hook failed.
+			// A hook has read the arguments after a redirection that the driver did not follow. Or no
+			// connection was available, or the login or a hook failed.
+			c.Err = cmp.Or(cmd.redirection, r.err)
 		}
 		if clustered {
 			c.sentArgs = cmd.Args()
 		}
-		if clustered && cmd.redirected {
+		if clustered && cmd.redirection != nil {
 			c.Clock = new(Clock) // Another node has replied, by its own clock.
 		}
 		if c.WaitReplicas && c.Err == nil {
