@@ -4,6 +4,6 @@ go 1.27.0
 
 require (
 	cloud.google.com/go/compute/metadata v0.3.0
-	github.com/distlock/distlock-go/core v0.0.0-20270108120709-4d0d9863f5ed
+	github.com/distlock/distlock-go/core v0.0.0-20270108191018-dd6c668b6295
 	golang.org/x/oauth2 v0.27.0
 )

@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/postgres
 go 1.27.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270108120709-4d0d9863f5ed
+	github.com/distlock/distlock-go/core v0.0.0-20270108191018-dd6c668b6295
 	github.com/jackc/pgservicefile v0.0.0-20240606120523-5a60cdf6a761
 	github.com/jackc/pgx/v5 v5.7.4
 )

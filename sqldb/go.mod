@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.27.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20270108120709-4d0d9863f5ed
+require github.com/distlock/distlock-go/core v0.0.0-20270108191018-dd6c668b6295
