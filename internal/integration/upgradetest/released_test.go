@@ -55,6 +55,8 @@ func TestNightlyReleasedTests(t *testing.T) {
 	locktest.Nightly(t)
 	old := checkOut(t, release.Last())
 	passSkipToChildren(t, old)
+	// A released test calls an internal function that no longer exists. All that the function did is this assignment.
+	replaceOnce(t, filepath.Join(old, "redis/client_test.go"), "wire.WithPipelinePool(o, wire.NoPipelinePool)", "o.PipelinePoolSize = wire.NoPipelinePool")
 	for _, row := range changedRows() {
 		row.remove(t, old)
 	}
@@ -156,11 +158,16 @@ func (r changedRow) remove(t *testing.T, old string) {
 func passSkipToChildren(t *testing.T, old string) {
 	t.Helper()
 	const args = `args := []string{"-test.v", `
-	path := filepath.Join(old, "core/locktest/parallel.go")
+	replaceOnce(t, filepath.Join(old, "core/locktest/parallel.go"), args, args+`"-test.skip=" + flag.Lookup("test.skip").Value.String(), `)
+}
+
+// replaceOnce replaces the first occurrence of text in a file, and fails the test if there is none.
+func replaceOnce(t *testing.T, path, text, replacement string) {
+	t.Helper()
 	source, err := os.ReadFile(path)
 	require.NoError(t, err)
-	require.Contains(t, string(source), args)
-	changed := strings.Replace(string(source), args, args+`"-test.skip=" + flag.Lookup("test.skip").Value.String(), `, 1)
+	require.Contains(t, string(source), text)
+	changed := strings.Replace(string(source), text, replacement, 1)
 	require.NoError(t, os.WriteFile(path, []byte(changed), 0o600))
 }
 
