@@ -5,7 +5,6 @@ package redistest
 import (
 	"context"
 	"errors"
-	"reflect"
 	"testing"
 	"time"
 
@@ -27,9 +26,7 @@ func TestPoolIsExhausted(t *testing.T) {
 	opts := *c.Options()
 	opts.PoolSize, opts.PoolTimeout = 1, time.Hour // Only its context ends an acquire.
 	opts.ReadTimeout = -1
-	if size := reflect.ValueOf(&opts).Elem().FieldByName("PipelinePoolSize"); size.IsValid() {
-		size.SetInt(-1) // Newer drivers have a second pool.
-	}
+	opts.PipelinePoolSize = -1 // no second pool
 	client := goredis.NewClient(&opts)
 	defer client.Close()
 	p, err := redis.New(client, shortLease())
