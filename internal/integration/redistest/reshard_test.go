@@ -20,12 +20,16 @@ import (
 	"github.com/distlock/distlock-go/redis"
 )
 
+func clusterURL(cluster *testenv.RedisCluster) string {
+	return "redis://" + strings.Join(cluster.Addrs(), ",") + "/?mode=cluster"
+}
+
 // Hash slots move from master to master while locks in them are contended and held:
 // nobody sees an error, no hold is lost, and no two hold at once.
 func TestReshardUnderLoad(t *testing.T) {
 	t.Parallel()
 	cluster := testenv.NewRedisCluster(t, testenv.RedisClusterConfig{})
-	url := "redis://" + strings.Join(cluster.Addrs(), ",") + "/?mode=cluster"
+	url := clusterURL(cluster)
 	client := goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: cluster.Addrs()}) // It follows redirections by itself.
 	defer client.Close()
 	q, err := redis.New(client, longTimeout())
@@ -88,7 +92,7 @@ func TestReshardUnderLoad(t *testing.T) {
 func TestReshardWithAHolderAndAWaiter(t *testing.T) {
 	t.Parallel()
 	cluster := testenv.NewRedisCluster(t, testenv.RedisClusterConfig{})
-	url := "redis://" + strings.Join(cluster.Addrs(), ",") + "/?mode=cluster"
+	url := clusterURL(cluster)
 	c := admin(t, cluster.Nodes[0])
 	reader := func(p core.Provider, name string) core.Lock { return core.Reader(p.NewRWLock(name)) }
 	writer := func(p core.Provider, name string) core.Lock { return core.Writer(p.NewRWLock(name)) }
@@ -154,7 +158,7 @@ func TestReshardStallsBetweenKeys(t *testing.T) {
 			setUser(t, c, []string{"default", "-time"})
 		}
 	}
-	p := open(t, "redis://"+strings.Join(cluster.Addrs(), ",")+"/?mode=cluster", longTimeout())
+	p := open(t, clusterURL(cluster), longTimeout())
 	const state = "distlock:{a}"
 	ctx := testContext(t)
 	lock := acquire(t, p.NewLock("a"))
@@ -175,6 +179,56 @@ func TestReshardStallsBetweenKeys(t *testing.T) {
 	require.EqualValues(t, -1, m.owner.PTTL(ctx, state+":g").Val())
 	m.end()
 	release(t, lock)
+}
+
+// A release deletes the holder's key while its hash slot is migrating. The old master then takes the key for
+// moved, and aborts the script at its next use of the key. The repeated release must still find the first waiter.
+func TestReshardAbortsAHandOver(t *testing.T) {
+	t.Parallel()
+	objects := map[string]func(core.Provider, string) core.Lock{
+		"lock":   func(p core.Provider, name string) core.Lock { return p.NewLock(name) },
+		"writer": func(p core.Provider, name string) core.Lock { return core.Writer(p.NewRWLock(name)) },
+		"permit": func(p core.Provider, name string) core.Lock { return p.NewSemaphore(name, 1) },
+	}
+	for _, policy := range []string{"noeviction", "volatile-lru"} {
+		settings := map[string]string{"maxmemory-policy": policy, "maxmemory": "100mb"}
+		cluster := testenv.NewRedisCluster(t, testenv.RedisClusterConfig{Settings: settings})
+		for name, object := range objects {
+			t.Run(policy+"/"+name, func(t *testing.T) {
+				ctx := testContext(t)
+				p := open(t, clusterURL(cluster), noPolling())
+				h := acquire(t, object(p, name))
+				waitAt := func(place int) <-chan acquireResult {
+					waiter := acquireAsync(ctx, object(p, name))
+					require.Eventually(t, func() bool {
+						all, err := p.Inspect(ctx, name)
+						return err == nil && len(all) == 1 && len(all[0].Waiters) == place
+					}, hangLimit, tick, "waiter %d is in the queue", place)
+					return waiter
+				}
+				first := waitAt(1)
+				second := waitAt(2)
+
+				hashSlot := int(admin(t, cluster.Nodes[0]).ClusterKeySlot(ctx, "distlock:{"+name+"}").Val())
+				m := migrate(t, cluster.Nodes, hashSlot)
+				countKeys := func() int64 { return m.owner.ClusterCountKeysInSlot(ctx, hashSlot).Val() }
+				before := countKeys()
+				released := make(chan error, 1)
+				go func() { released <- h.Release(ctx) }()
+				require.Eventually(t, func() bool { return countKeys() < before }, hangLimit, tick, "the release deletes a key")
+				m.end()
+				require.NoError(t, <-released)
+
+				select {
+				case result := <-first:
+					release(t, must(t, result))
+				case result := <-second:
+					t.Fatalf("the second waiter has returned before the first, with the error %v", result.err)
+				}
+				release(t, granted(t, second))
+			})
+		}
+	}
 }
 
 // A migration is the move of a hash slot from one master to another.

@@ -9,8 +9,10 @@ local function nextToken()
   return token
 end
 -- Grants the free lock to the first live waiter, for the time within which it must confirm.
+-- While a hash slot migrates, the server aborts a script at its next use of a key that the script has
+-- deleted. EXISTS makes that happen before the queue changes, so the repeated script finds the same waiter.
 local function promote()
-  if @QUARANTINE_LEFT@ > 0 then return end
+  if @QUARANTINE_LEFT@ > 0 or redis.call('EXISTS', KEYS[1]) == 1 then return end
   while true do
     local record, inst, seq = firstWaiter()
     if not record then break end
