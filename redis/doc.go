@@ -50,7 +50,9 @@
 //
 // When a connection is closed, reset or dropped, the provider reconnects without returning an
 // error, also after a failover behind one address. A request without a reply is retried after 2 s,
-// or after a third of the time until the caller's deadline.
+// or after a third of the time until the caller's deadline. Two kinds of request can fail instead: a Break,
+// whose retry could end the next hold too, and a request that a node of a cluster has redirected. Even
+// then, Acquire goes on waiting, and a released lock becomes free.
 //
 // After SENTINEL FAILOVER, the old master accepts writes for about ten more seconds. A provider
 // made by [Open] switches as soon as one sentinel has seen the new master, and repeats its latest
