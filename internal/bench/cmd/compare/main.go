@@ -43,7 +43,7 @@ func main() {
 	flag.StringVar(&o.libraries, "library", "", "a list of distlock and its peers (default all)")
 	flag.StringVar(&o.with, "with", "", "compare distlock with these URL `parameters` to distlock without them")
 	flag.IntVar(&o.Rounds, "rounds", 11, "the rounds of each library")
-	flag.IntVar(&o.MaxRounds, "max-rounds", 601, "the most rounds of a headline, which is repeated until its medians are steady")
+	flag.IntVar(&o.MaxRounds, "max-rounds", 2401, "the most rounds of a headline, which is repeated until its medians are steady")
 	flag.DurationVar(&o.Round, "round", 150*time.Millisecond, "the length of a round")
 	flag.StringVar(&o.cpuProfile, "cpuprofile", "", "write a CPU profile to this `file`")
 	flag.StringVar(&o.memProfile, "memprofile", "", "write a profile of allocations to this `file`")
