@@ -20,6 +20,7 @@ type Entry struct {
 	holdEnd   Deadline      // when maxHold is over; the deadline never exceeds it
 	atMaxHold bool          // the deadline has reached holdEnd, so no renewal can move it
 	throttled bool          // it is due, but its group has too many batches in flight
+	streaming bool          // it is renewed by Config.RenewEach, so late replies count
 	scheduled bool          // it has been in the heap
 	lost      bool          // the server replied that the lease has ended
 	due       time.Time     // when to send the next attempt
@@ -98,10 +99,21 @@ func (e *Entry) applyMaxHold() {
 
 // nextCheck returns when the scheduler must check the entry.
 func (e *Entry) nextCheck() time.Time {
-	if e.atMaxHold || e.throttled || e.deadline.mono.Before(e.due) {
+	switch {
+	case e.atMaxHold, e.deadline.mono.Before(e.due):
 		return e.deadline.mono
+	case e.throttled:
+		return e.waitLimit()
 	}
 	return e.due
+}
+
+// waitLimit returns until when the lease may wait for room in its group; see maxBatches.
+func (e *Entry) waitLimit() time.Time {
+	if e.streaming && !e.inRound {
+		return e.deadline.mono.Add(-e.granted / 2)
+	}
+	return e.deadline.mono
 }
 
 // groupKey returns the key of the entry's group. The lease may have moved to another server since the last call.

@@ -8,6 +8,10 @@ import "time"
 // sent together with all other waiting leases: a batch may have any size. A call is overdue after
 // a quarter of the lease duration. So a renewal is sent, at the latest, when a third and a quarter of
 // the duration have passed, and a server that does not reply gets maxBatches calls in each quarter.
+//
+// That is too late for a call of Config.RenewEach, whose reply may take half of the duration. And a lease that
+// several holds share can be older than a third when it is added. So if only half of a lease is left, and no attempt
+// has been made for it, it gets a further call, which takes all waiting leases along.
 const maxBatches = 4
 
 // smallBatch is the size up to which a batch takes leases early. Beyond it, the renewals of many

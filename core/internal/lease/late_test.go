@@ -170,3 +170,48 @@ func TestCauseNamesAPause(t *testing.T) {
 		}
 	})
 }
+
+// occupyGroup starts four calls, a millisecond apart. Their leases are due at once, as on a backend whose holds share a lease.
+func (s *lateServer) occupyGroup() {
+	for range 4 {
+		s.Add(newHolder(), time.Now().Add(-leaseDuration/3), leaseDuration)
+		synctest.Sleep(time.Millisecond)
+	}
+}
+
+// The lease would expire if it waited for a quarter of its duration, until one of the four calls is overdue.
+func TestAnOldLeaseSurvivesSlowCallsOfItsGroup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newLateServer(t, func(int64) time.Duration { return leaseDuration * 2 / 5 })
+		s.occupyGroup()
+		h := newHolder()
+		s.Add(h, time.Now().Add(-leaseDuration*2/5), leaseDuration)
+		time.Sleep(4 * leaseDuration)
+		if len(h.lost) > 0 {
+			t.Error(<-h.lost)
+		}
+	})
+}
+
+// When half of one waiting lease is left, all waiting leases share a fifth call. Repeated attempts get no such call.
+func TestWaitingLeasesShareOneFurtherCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newLateServer(t, func(int64) time.Duration { return never })
+		requireCalls := func(want int64, when string) {
+			t.Helper()
+			if calls := s.calls.Load(); calls != want {
+				t.Fatalf("%s there were %d calls, want %d", when, calls, want)
+			}
+		}
+		began := time.Now()
+		s.occupyGroup()
+		s.Add(newHolder(), time.Now().Add(-leaseDuration/3), leaseDuration)
+		oldest := s.Add(newHolder(), time.Now().Add(-leaseDuration*2/5), leaseDuration)
+		synctest.Sleep(time.Until(s.Until(oldest)) - leaseDuration/2 - 1)
+		requireCalls(4, "just before half of the oldest lease was left")
+		synctest.Sleep(1)
+		requireCalls(5, "when half of the oldest lease was left")
+		synctest.Sleep(time.Until(began.Add(leaseDuration/4)) - 1)
+		requireCalls(5, "just before the first call was overdue")
+	})
+}

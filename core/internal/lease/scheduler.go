@@ -81,6 +81,7 @@ func NewScheduler(cfg Config) *Scheduler {
 func (s *Scheduler) AddWith(terms Terms, holder Holder, from time.Time, granted time.Duration) *Entry {
 	start := s.cfg.Clock.At(from)
 	e := &Entry{holder: holder, deadline: start.After(granted), granted: granted, duration: terms.Duration, index: notInHeap}
+	e.streaming = s.cfg.RenewEach != nil
 	e.due = from.Add(granted / 3)
 	if granted < e.duration { // A short grant, as from a hand-over, is extended to a whole lease almost at once.
 		e.due = s.cfg.Clock.Now().Add(e.confirmDelay())
@@ -239,10 +240,12 @@ func (s *Scheduler) collect() (lost []*Entry, due []*batch) {
 		if !s.shouldRenew(e, now) {
 			break // The first entry of the heap is not due, so no other entry is.
 		}
-		if newBatch := s.addToBatch(e, now); newBatch != nil {
-			due = append(due, newBatch)
-		}
+		newBatch := s.addToBatch(e, now)
 		heap.Fix(&s.heap, 0) // addToBatch has put off the next check of e.
+		if newBatch != nil {
+			due = append(due, newBatch)
+			s.endWaits(newBatch.group)
+		}
 	}
 	s.startBatches(due)
 	return lost, due
@@ -250,8 +253,11 @@ func (s *Scheduler) collect() (lost []*Entry, due []*batch) {
 
 // shouldRenew reports whether a renewal of e is to be sent with the batches that are being collected.
 func (s *Scheduler) shouldRenew(e *Entry, now Instant) bool {
-	if e.atMaxHold || e.throttled {
+	if e.atMaxHold {
 		return false
+	}
+	if e.throttled {
+		return !now.mono.Before(e.waitLimit())
 	}
 	isDue := !e.due.After(now.mono.Add(e.batchWindow()))
 	return isDue || s.joinsEarly(e, now)
@@ -293,11 +299,12 @@ func (s *Scheduler) nextDelay() time.Duration {
 
 // addToBatch adds a lease that is due to the batch that is being filled for its group, and plans another attempt in
 // case this one gets no reply. It returns the batch if it has had to create one, and otherwise nil. If the group
-// has too many batches in flight, the lease waits for one of them to end instead.
+// has too many batches in flight, the lease waits for one of them to end instead, or until its waitLimit.
 func (s *Scheduler) addToBatch(e *Entry, now Instant) (created *batch) {
 	g := s.groupOf(e)
-	if g.batches >= maxBatches {
-		e.throttled = true
+	hasRoom := g.batches < maxBatches || g.filling != nil
+	e.throttled = !hasRoom && now.mono.Before(e.waitLimit())
+	if e.throttled {
 		g.waiting = append(g.waiting, e)
 		return nil
 	}
@@ -332,9 +339,17 @@ func (s *Scheduler) startBatches(batches []*batch) {
 	s.wg.Add(len(batches))
 }
 
-// finishBatch records that a batch of the group has ended or is overdue. The leases that waited for that are
-// due, so the scheduler checks them next.
+// finishBatch records that a batch of the group has ended or is overdue.
 func (s *Scheduler) finishBatch(g *group) {
+	s.endWaits(g)
+	g.batches--
+	if g.batches == 0 {
+		delete(s.groups, g.key)
+	}
+}
+
+// endWaits makes the scheduler check the leases next that have waited for room in the group.
+func (s *Scheduler) endWaits(g *group) {
 	for _, e := range g.waiting {
 		e.throttled = false
 		if e.inHeap() {
@@ -342,10 +357,6 @@ func (s *Scheduler) finishBatch(g *group) {
 		}
 	}
 	g.waiting = nil
-	g.batches--
-	if g.batches == 0 {
-		delete(s.groups, g.key)
-	}
 }
 
 // reportLosses tells the holders of entries that have left the heap. The caller does not hold s.mu.
