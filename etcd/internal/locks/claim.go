@@ -1,6 +1,7 @@
 package locks
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -142,17 +143,27 @@ func (c *claim) detach(cause error) {
 
 // catchUp renews a claim that was granted with less than half of its lease left, as after an outage.
 // If the claim has ended instead, it releases the claim and returns a transient error, after which a wait goes on.
+// It also releases the claim if ctx ends before the renewal, because a slow server could not renew the hold in time.
 func (c *claim) catchUp(ctx context.Context) error {
-	if from, _ := c.Lease(); age(from) <= c.duration/2 {
+	if c.leaseAge() <= c.duration/2 {
 		return nil
 	}
-	_ = c.lease.renewUnlessSince(ctx, time.Now().Add(-c.duration/2)) // Only the outcome for this claim counts.
+	_ = c.lease.renewIfOlder(ctx, c.duration/2) // Only the outcome for this claim counts.
 	_ = c.lease.move(ctx, anyClaim)
-	if from, _ := c.Lease(); c.ctx.Err() == nil && age(from) < c.duration {
+	maxAge := c.duration
+	if ctx.Err() != nil {
+		maxAge /= 2
+	}
+	if c.ctx.Err() == nil && c.leaseAge() < maxAge {
 		return nil
 	}
 	c.m.Engine.GiveBack(c.Release)
-	return conn.Transient(errors.New("the lease could not be renewed in time for the grant"))
+	return cmp.Or(ctx.Err(), conn.Transient(errors.New("the lease could not be renewed in time for the grant")))
+}
+
+func (c *claim) leaseAge() time.Duration {
+	from, _ := c.Lease()
+	return age(from)
 }
 
 // isHeld reports whether the claim has become a hold.

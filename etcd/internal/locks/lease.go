@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -44,7 +43,6 @@ type lease struct {
 	untidy   chan struct{} // has a value if tidy has work
 
 	catchingUp, replacing, moving contextMutex
-	renewing                      atomic.Int64 // calls of renew in progress
 
 	// Guarded by Manager.mu.
 	current  *grant
@@ -142,12 +140,13 @@ func (l *lease) run() {
 }
 
 // maintain renews the lease for waiters and later attempts, until the lease ends or is idle. It lets
-// the engine go first, which renews holds after a third of the lease.
+// the engine go first, which renews holds after a third of the lease. But it does not wait for a slow
+// renewal of the engine, which is cancelled if its holds are released.
 func (l *lease) maintain() {
 	renewAfter := l.duration / 5 * 2
 	for driver.Sleep(l.ctx, max(renewAfter-age(l.renewedAt()), l.duration/50)) == nil {
 		l.endIfIdle()
-		if age(l.renewedAt()) >= renewAfter && l.renewing.Load() == 0 {
+		if age(l.renewedAt()) >= renewAfter {
 			_ = l.renew(l.ctx, false) // After a failure the loop retries.
 		}
 	}
@@ -214,11 +213,20 @@ func (l *lease) renewUnlessSince(ctx context.Context, t time.Time) error {
 	})
 }
 
+// renewIfOlder renews the lease if it is older than maxAge. The age counts after the wait for concurrent calls,
+// which may have renewed the lease, or have given up.
+func (l *lease) renewIfOlder(ctx context.Context, maxAge time.Duration) error {
+	return l.catchingUp.do(ctx, func() error {
+		if age(l.renewedAt()) <= maxAge {
+			return nil
+		}
+		return l.renew(ctx, false)
+	})
+}
+
 // renew renews the current grant, or replaces it. After a replacement a claim is renewed only once it has moved.
 // awaitLate is for the engine, which sends further renewals beside a late one; see conn.AwaitLateReplies.
 func (l *lease) renew(ctx context.Context, awaitLate bool) error {
-	l.renewing.Add(1)
-	defer l.renewing.Add(-1)
 	for began := time.Now(); ; {
 		if l.ctx.Err() != nil {
 			return context.Cause(l.ctx)

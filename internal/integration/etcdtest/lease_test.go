@@ -13,6 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/etcd"
 	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
 )
@@ -80,6 +81,58 @@ func TestTheLeaseOfAWaiterIsRenewed(t *testing.T) {
 	acquire(t, holder.NewLock("a"))
 	startWait(t, holder, c.provider(t, etcd.Options{Lease: 2 * time.Second}).NewLock("a"))
 	eventually(t, "the lease is renewed", renewed.Load)
+}
+
+// The engine cancels the slow renewal of a hold that is released. With many short holds, none of its renewals
+// would end, and the lease of the waiters and of later holds would expire.
+func TestTheLeaseIsRenewedBesideASlowRenewalOfAHold(t *testing.T) {
+	const lease = 15 * time.Second
+	c := newClient(t, newServer(t).Addrs()...)
+	h := acquire(t, c.provider(t, etcd.Options{Lease: lease}).NewLock("a"))
+	renewed := make(chan struct{}, 1)
+	withholdFromEngine := func(ctx context.Context, message any) error {
+		if _, isOfARenewal := message.(*pb.LeaseTimeToLiveResponse); !isOfARenewal {
+			return nil
+		}
+		// The requests of the engine end within a lease, and all others have the provider's long timeout.
+		if deadline, _ := ctx.Deadline(); time.Until(deadline) <= lease {
+			<-ctx.Done()
+			return ctx.Err()
+		}
+		driver.Signal(renewed)
+		return nil
+	}
+	c.onMessage.Store(&withholdFromEngine)
+	select {
+	case <-renewed:
+		require.NoError(t, h.Err())
+	case <-h.Done():
+		t.Fatal("the lease was not renewed while the engine waited for its replies")
+	}
+}
+
+// The hold would have less than half of its lease, which is too little for a slow renewal.
+func TestAnAttemptThatCannotWaitForARenewalGetsNoHold(t *testing.T) {
+	const lease = 6 * time.Second
+	e := newServer(t)
+	other, _ := newProvider(t, e)
+	c := newClient(t, e.Addrs()...)
+	p := c.provider(t, etcd.Options{Lease: lease})
+	withholdRenewals := func(ctx context.Context, message any) error {
+		if _, ok := message.(*pb.LeaseKeepAliveResponse); ok {
+			<-ctx.Done()
+		}
+		return ctx.Err()
+	}
+	c.onMessage.Store(&withholdRenewals)
+	require.NoError(t, acquire(t, p.NewLock("obtains the lease")).Release(t.Context()))
+	time.Sleep(lease / 2)
+
+	brief, cancel := context.WithTimeout(t.Context(), lease/10)
+	defer cancel()
+	_, err := p.NewLock("a").Acquire(brief)
+	require.ErrorIs(t, err, context.DeadlineExceeded)
+	acquire(t, other.NewLock("a"))
 }
 
 func TestAnExportedHoldOutlivesItsProvider(t *testing.T) {
