@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/mongodb
 go 1.27.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270109064409-0e1fcb2bc510
+	github.com/distlock/distlock-go/core v0.0.0-20270109093011-fef0c0733c68
 	go.mongodb.org/mongo-driver/v2 v2.10.1
 )
 

@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.27.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20270109064409-0e1fcb2bc510
+require github.com/distlock/distlock-go/core v0.0.0-20270109093011-fef0c0733c68
