@@ -17,8 +17,8 @@ type StreamingRenewer interface {
 	// RenewEach is Renew with a callback for the results. ctx lasts for as long as a reply can extend one of the
 	// leases, and its deadline is one lease away. A backend should put no shorter limit on the reply, nor close its
 	// connection. If the reply is late, the engine calls RenewEach again, and that call must get past a dead connection.
-	// Only the calls that are younger than a quarter of the lease count towards the limits of Renew. A claim
-	// that has waited for those calls until half of its lease is over gets a further one.
+	// Only the calls that are younger than a quarter of the lease count towards the limits of Renew. Beyond
+	// those limits, claims whose first attempt is due with half of their lease left get up to 50 further calls in a lease.
 	//
 	// report may be called concurrently, until RenewEach returns, and without a mutex that a release needs. After
 	// an error that does not match core.ErrLost, a claim may get another result.

@@ -24,6 +24,7 @@ type Entry struct {
 	scheduled bool          // it has been in the heap
 	lost      bool          // the server replied that the lease has ended
 	due       time.Time     // when to send the next attempt
+	notBefore time.Time     // the earliest time for a further call of its full group
 	lastErr   error         // why the last attempt failed
 	index     int           // in the heap, or notInHeap
 
@@ -99,21 +100,25 @@ func (e *Entry) applyMaxHold() {
 
 // nextCheck returns when the scheduler must check the entry.
 func (e *Entry) nextCheck() time.Time {
-	switch {
-	case e.atMaxHold, e.deadline.mono.Before(e.due):
-		return e.deadline.mono
-	case e.throttled:
-		return e.waitLimit()
+	next := e.due
+	if e.throttled {
+		next = e.waitLimit()
 	}
-	return e.due
+	if e.atMaxHold || e.deadline.mono.Before(next) {
+		return e.deadline.mono
+	}
+	return next
 }
 
 // waitLimit returns until when the lease may wait for room in its group; see maxBatches.
 func (e *Entry) waitLimit() time.Time {
-	if e.streaming && !e.inRound {
-		return e.deadline.mono.Add(-e.granted / 2)
+	if !e.streaming || e.inRound {
+		return e.deadline.mono
 	}
-	return e.deadline.mono
+	if half := e.deadline.mono.Add(-e.granted / 2); half.After(e.notBefore) {
+		return half
+	}
+	return e.notBefore
 }
 
 // groupKey returns the key of the entry's group. The lease may have moved to another server since the last call.

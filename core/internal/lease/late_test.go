@@ -215,3 +215,32 @@ func TestWaitingLeasesShareOneFurtherCall(t *testing.T) {
 		requireCalls(5, "just before the first call was overdue")
 	})
 }
+
+// Each of these leases is too old to wait when it is added.
+func TestFurtherCallsKeepADistance(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const distance, steps = leaseDuration / 50, 20
+		s := newLateServer(t, func(int64) time.Duration { return never })
+		s.occupyGroup()
+		time.Sleep(distance)
+		for i := range 5 * steps {
+			s.Add(newHolder(), time.Now().Add(-leaseDuration/2), leaseDuration)
+			synctest.Wait()
+			if calls, want := s.calls.Load(), int64(5+i/steps); calls != want {
+				t.Fatalf("lease %d: %d calls, want %d", i, calls, want)
+			}
+			time.Sleep(distance / steps)
+		}
+	})
+}
+
+func TestALeaseExpiresOnTimeWhileItWaitsForAFurtherCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const left = leaseDuration / 100
+		s := newLateServer(t, func(int64) time.Duration { return never })
+		s.occupyGroup()
+		h := newHolder()
+		s.Add(h, time.Now().Add(left-trustedLease), leaseDuration)
+		_ = h.awaitLoss(t, left)
+	})
+}

@@ -302,6 +302,7 @@ func (s *Scheduler) nextDelay() time.Duration {
 // has too many batches in flight, the lease waits for one of them to end instead, or until its waitLimit.
 func (s *Scheduler) addToBatch(e *Entry, now Instant) (created *batch) {
 	g := s.groupOf(e)
+	e.notBefore = g.lastCall.Add(e.retryDelay())
 	hasRoom := g.batches < maxBatches || g.filling != nil
 	e.throttled = !hasRoom && now.mono.Before(e.waitLimit())
 	if e.throttled {
@@ -311,6 +312,7 @@ func (s *Scheduler) addToBatch(e *Entry, now Instant) (created *batch) {
 	if g.filling == nil {
 		created = &batch{scheduler: s, group: g, timeout: e.duration / 4, retry: e.inRound}
 		g.filling = created
+		g.lastCall = now.mono
 	}
 	b := g.filling
 	b.timeout = min(b.timeout, e.overdueAfter()) // The most urgent lease decides.
