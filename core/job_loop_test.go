@@ -176,6 +176,47 @@ func TestLoopsOfTwoSchedules(t *testing.T) {
 	}
 }
 
+// A deployment changes a job from every three hours to every eight. The old process makes one more run, so the record
+// has the old schedule when all processes die. The new schedule was in use before that, so its missed run is made up for.
+func TestLoopCatchesUpAfterAnOutageThatFollowsADeployment(t *testing.T) {
+	for _, test := range []struct {
+		name     string
+		back     string // when a process begins again
+		every    time.Duration
+		catchUp  time.Duration
+		wantRuns int32
+	}{
+		{name: "missed", back: "08:40", every: 8 * time.Hour, wantRuns: 1},
+		{name: "not yet due", back: "07:40", every: 8 * time.Hour},
+		{name: "too late", back: "08:40", every: 8 * time.Hour, catchUp: time.Minute},
+		{name: "changed during the outage", back: "08:40", every: 4 * time.Hour},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			inFleet(t, func(t *testing.T, f *fleet) {
+				stopOld := startLoop(t, core.NewJob(f.host("old"), "report", dueEvery(3*time.Hour), nil), succeed)
+				sleepUntil(t, "2000-01-01T02:51:00Z")
+				stopNew := startLoop(t, core.NewJob(f.host("new"), "report", dueEvery(8*time.Hour), nil), succeed)
+				sleepUntil(t, "2000-01-01T03:05:00Z")
+				stopOld()
+				sleepUntil(t, "2000-01-01T05:00:00Z")
+				stopNew()
+
+				sleepUntil(t, "2000-01-01T"+test.back+":00Z")
+				var runs atomic.Int32
+				job := core.NewJob(f.host("back"), "report", dueEvery(test.every), &core.JobOptions{CatchUp: test.catchUp})
+				startAndStopLoop(t, job, func(context.Context) error {
+					runs.Add(1)
+					return nil
+				})
+				if got := runs.Load(); got != test.wantRuns {
+					t.Errorf("the job has run %d times, want %d", got, test.wantRuns)
+				}
+				expectHealthy(t, job)
+			})
+		})
+	}
+}
+
 // A process with a new schedule begins while the old one makes the run of 02:00, which is due by both schedules.
 // Old and new processes may overlap for up to an hour, so the old one's run at 02:20 leaves the job healthy.
 func TestLoopDeployedDuringARunThatBothSchedulesHave(t *testing.T) {

@@ -55,6 +55,14 @@ func doneFor(slot time.Duration) func(*Stored) { return func(s *Stored) { s.Done
 func otherSchedule(s *Stored)                  { s.Record.Next = s.Record.Next.Add(hour) }
 func cancelled(s *Stored)                      { s.Record.Cancelled = true }
 
+func neverAgain(s *Stored) { s.Record.Next = time.Time{} }
+
+// wasHourly gives the run another schedule, which has replaced the hourly one.
+func wasHourly(s *Stored) {
+	otherSchedule(s)
+	s.Record.Former = halfPastTen.Plan(at(7 * hour)).Span()
+}
+
 func failedStart(s *Stored) {
 	start := Start{Plan: halfPastTen.Current()}
 	s.Record = start.Fail(halfPastTen, *s, errors.New("not found"))
@@ -159,6 +167,11 @@ func TestJoin(t *testing.T) {
 		"not begun, too late":         {soon, ran(9*hour, runrecord.Succeeded), Sleep},
 		"not begun, no catching up":   {never, ran(9*hour, runrecord.Succeeded), Sleep},
 		"changed schedule":            {Start{}, ran(8*hour, runrecord.Succeeded, otherSchedule), Announce},
+		"former schedule, missed":     {Start{}, ran(8*hour, runrecord.Succeeded, wasHourly), StartNow},
+		"former schedule, no outage":  {Start{}, ran(9*hour, runrecord.Succeeded, wasHourly), Announce},
+		"former schedule, one date":   {Start{}, ran(8*hour, runrecord.Succeeded, wasHourly, neverAgain), Announce},
+		"former schedule, too late":   {soon, ran(8*hour, runrecord.Succeeded, wasHourly), Announce},
+		"former schedule, paused":     {Start{}, ran(8*hour, runrecord.Succeeded, wasHourly, paused(10*hour, 10*hour+1)), Announce},
 		"paused when due":             {Start{}, ran(9*hour, runrecord.Succeeded, paused(10*hour, 10*hour+1)), Announce},
 		"running":                     {soon, ran(10*hour, runrecord.Running), StartNow},
 		"interrupted":                 {never, ran(10*hour, runrecord.Interrupted), StartNow},

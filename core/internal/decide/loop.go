@@ -38,10 +38,28 @@ func (s *Start) Join(cal calendar.Calendar, stored Stored) Action {
 		return StartNow
 	case slotWasStarted:
 		return noRun
-	case stored.Pause.Covers(due), cal.Differs(r.Span(), s.Plan):
-		return noRun // Neither the end of a pause nor a changed schedule is a reason to catch up.
+	case stored.Pause.Covers(due):
+		return noRun // The end of a pause is no reason to catch up.
+	case s.missedByBothSchedules(cal, r, due) && s.inTime(due, cal.Now):
+		return StartNow
+	case cal.Differs(r.Span(), s.Plan):
+		return noRun // Nor is a changed schedule.
 	}
 	return s.catchUp(cal, stored, due)
+}
+
+// missedByBothSchedules reports whether the loop has the schedule that the recorded one has replaced, and the recorded
+// one was due by the time due, without a start.
+//
+// If an old process makes the last start of a deployment, the record has the old schedule, and the new one as the former.
+// A deployment that is rolled back later leaves the same record. Here the difference does not matter, because a run is
+// missing by either schedule.
+func (s *Start) missedByBothSchedules(cal calendar.Calendar, r runrecord.Record, due time.Time) bool {
+	if r.Former.IsZero() || !cal.Has(r.Former) || !cal.Differs(r.Span(), s.Plan) {
+		return false
+	}
+	recordedDue := r.Span().Next()
+	return !recordedDue.IsZero() && !due.Before(recordedDue)
 }
 
 // becameDueDuringStartup reports whether the program was running at the due time, though its loop was not yet, and
