@@ -85,7 +85,7 @@ func (r Report) failedChecks(runErr error) map[string]int {
 		failed[f.Check] += f.Count
 	}
 	if runErr != nil {
-		failed["runs that could not be completed"] = 1
+		failed["runs that ended with an error"] = 1
 	}
 	return failed
 }

@@ -56,7 +56,7 @@ func TestThePageKeepsOtherRunsAndShowsFailures(t *testing.T) {
 	page := write(Report{Backend: "redis", Stops: 7}, "2026-02-02", "large", nil)
 	require.Contains(t, page, row+"| 2 | 3 | 0 | 27 | 0123abcd, 2026-01-01, A |\n")
 	require.Contains(t, page, "| 0123abcd, 2026-02-02, B |\n\nMachine A: small.\nMachine B: large.\n")
-	for _, failure := range []string{"runs that could not be completed: 1", "overlaps in which both handles claimed to hold: 2", checkRecoveryLosses + ": 21"} {
+	for _, failure := range []string{"runs that ended with an error: 1", "overlaps in which both handles claimed to hold: 2", checkRecoveryLosses + ": 21"} {
 		require.Contains(t, page, "* `redis`: "+failure+"\n")
 	}
 	require.NotContains(t, page, "raw output")
