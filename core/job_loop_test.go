@@ -217,6 +217,54 @@ func TestLoopCatchesUpAfterAnOutageThatFollowsADeployment(t *testing.T) {
 	}
 }
 
+// A run outlasts the next due time of its schedule, while a rollback begins. That is no outage, so nothing is made up for.
+func TestLoopDoesNotCatchUpForARollbackDuringALongRun(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		rolledBack := core.NewJob(f.host("old"), "report", dueEvery(7*time.Minute), nil)
+		sleepUntil(t, "2000-01-01T00:04:30Z") // That schedule is due at 00:03 and 00:10.
+		startAndStopLoop(t, rolledBack, panicIfCalled)
+		defer startLoop(t, core.NewJob(f.host("new"), "report", dueEvery(5*time.Minute), nil), workTenMinutes)()
+
+		sleepUntil(t, "2000-01-01T00:14:30Z") // The run of 00:05 lasts until 00:15.
+		slot, err := rolledBack.Pending(t.Context())
+		expectNilError(t, err)
+		if !slot.IsZero() {
+			t.Errorf("a loop that begins would start the slot of %v", slot)
+		}
+	})
+}
+
+// The record counts the attempts of one slot only. During a deployment, a slot of the new schedule can run between two
+// hosts' starts for a slot of the old one. The second of those must not take its slot for a new one.
+func TestAttemptsAreLimitedBesideAnotherSchedule(t *testing.T) {
+	for name, opts := range map[string]core.JobOptions{"Attempts": {Attempts: 1}, "NoRetry": {NoRetry: true}} {
+		t.Run(name, func(t *testing.T) {
+			inFleet(t, func(t *testing.T, f *fleet) {
+				var runs atomic.Int32
+				failSlowly := func(context.Context) error {
+					runs.Add(1)
+					time.Sleep(30 * time.Minute)
+					return fs.ErrNotExist
+				}
+				var calls sync.WaitGroup
+				sleepUntil(t, "2000-01-01T01:00:00Z")
+				calls.Go(func() { expectError(t, f.hourlyJobOn("a", opts).Run(t.Context(), failSlowly), fs.ErrNotExist) })
+				sleepUntil(t, "2000-01-01T01:20:00Z")
+				changed := core.NewJob(f.host("new"), "report", dueEvery(20*time.Minute), &opts)
+				calls.Go(func() {
+					expectError(t, changed.Run(t.Context(), func(context.Context) error { return fs.ErrExist }), fs.ErrExist)
+				})
+				sleepUntil(t, "2000-01-01T01:21:00Z")
+				expectError(t, f.hourlyJobOn("b", opts).Run(t.Context(), failSlowly), core.ErrOvertaken)
+				calls.Wait()
+				if got := runs.Load(); got != 1 {
+					t.Errorf("the slot of 01:00 has run %d times", got)
+				}
+			})
+		})
+	}
+}
+
 // A process with a new schedule begins while the old one makes the run of 02:00, which is due by both schedules.
 // Old and new processes may overlap for up to an hour, so the old one's run at 02:20 leaves the job healthy.
 func TestLoopDeployedDuringARunThatBothSchedulesHave(t *testing.T) {

@@ -55,7 +55,8 @@ func doneFor(slot time.Duration) func(*Stored) { return func(s *Stored) { s.Done
 func otherSchedule(s *Stored)                  { s.Record.Next = s.Record.Next.Add(hour) }
 func cancelled(s *Stored)                      { s.Record.Cancelled = true }
 
-func neverAgain(s *Stored) { s.Record.Next = time.Time{} }
+func endsAfterTen(s *Stored) { s.Record.End = at(10*hour + time.Minute) }
+func neverAgain(s *Stored)   { s.Record.Next = time.Time{} }
 
 // wasHourly gives the run another schedule, which has replaced the hourly one.
 func wasHourly(s *Stored) {
@@ -169,6 +170,8 @@ func TestJoin(t *testing.T) {
 		"changed schedule":            {Start{}, ran(8*hour, runrecord.Succeeded, otherSchedule), Announce},
 		"former schedule, missed":     {Start{}, ran(8*hour, runrecord.Succeeded, wasHourly), StartNow},
 		"former schedule, no outage":  {Start{}, ran(9*hour, runrecord.Succeeded, wasHourly), Announce},
+		"former schedule, long run":   {Start{}, ran(8*hour, runrecord.Running, wasHourly), Announce},
+		"former schedule, late end":   {Start{}, ran(8*hour, runrecord.Succeeded, wasHourly, endsAfterTen), Announce},
 		"former schedule, one date":   {Start{}, ran(8*hour, runrecord.Succeeded, wasHourly, neverAgain), Announce},
 		"former schedule, too late":   {soon, ran(8*hour, runrecord.Succeeded, wasHourly), Announce},
 		"former schedule, paused":     {Start{}, ran(8*hour, runrecord.Succeeded, wasHourly, paused(10*hour, 10*hour+1)), Announce},

@@ -59,7 +59,8 @@ func (s *Start) missedByBothSchedules(cal calendar.Calendar, r runrecord.Record,
 		return false
 	}
 	recordedDue := r.Span().Next()
-	return !recordedDue.IsZero() && !due.Before(recordedDue)
+	outlasted := r.Outcome == runrecord.Running || r.End.After(recordedDue) // That start may be waiting for the lock.
+	return !recordedDue.IsZero() && !due.Before(recordedDue) && !outlasted
 }
 
 // becameDueDuringStartup reports whether the program was running at the due time, though its loop was not yet, and

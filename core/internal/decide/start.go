@@ -127,7 +127,7 @@ type Decision struct {
 func (s *Start) Begin(cal calendar.Calendar, stored Stored) Decision {
 	old := stored.Record
 	switch {
-	case s.overtaken(cal, old.Slot):
+	case s.overtaken(cal, old.Run):
 		return Decision{Verdict: Overtaken, Record: old}
 	case s.paused(cal, stored.Pause):
 		return Decision{Verdict: Paused, Until: stored.Pause.Until, Record: s.recordWithoutRun(cal, stored)}
@@ -178,12 +178,22 @@ func (s *Start) retryDelayLeft(failed *runrecord.Record, now time.Time) time.Dur
 	return max(s.RetryDelay-max(elapsed, 0), 0)
 }
 
-// overtaken reports whether a later slot is due, or has been started. lastSlot is that of the last run.
-func (s *Start) overtaken(cal calendar.Calendar, lastSlot time.Time) bool {
+// overtaken reports whether a later slot is due, or has been started by the last run.
+func (s *Start) overtaken(cal calendar.Calendar, last runrecord.Run) bool {
 	if s.Expired(cal.Now) {
 		return true
 	}
-	return !s.Force && cal.Overtakes(lastSlot, s.Plan)
+	if s.Force {
+		return false
+	}
+	return cal.Overtakes(last.Slot, s.Plan) || s.lostCount(cal, last)
+}
+
+// lostCount reports whether the attempts are limited, and a later slot has been started while the call waited. That
+// slot may be of another schedule. The record counts only its attempts now, so those of the call's slot are unknown.
+func (s *Start) lostCount(cal calendar.Calendar, last runrecord.Run) bool {
+	limited := s.Attempts > 0 || s.NoRetry
+	return limited && last.Slot.After(s.Slot) && !cal.InFuture(last.Slot) && !last.Start.Before(s.Called)
 }
 
 // recordWithoutRun returns the record that a start stores if it leaves its slot out.
