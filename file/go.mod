@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.27.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270109121446-ec132d514961
+	github.com/distlock/distlock-go/core v0.0.0-20270109124152-36b6510c509f
 	golang.org/x/sys v0.30.0
 )

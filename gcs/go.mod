@@ -4,6 +4,6 @@ go 1.27.0
 
 require (
 	cloud.google.com/go/compute/metadata v0.3.0
-	github.com/distlock/distlock-go/core v0.0.0-20270109121446-ec132d514961
+	github.com/distlock/distlock-go/core v0.0.0-20270109124152-36b6510c509f
 	golang.org/x/oauth2 v0.27.0
 )

@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/mongodb
 go 1.27.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270109121446-ec132d514961
+	github.com/distlock/distlock-go/core v0.0.0-20270109124152-36b6510c509f
 	go.mongodb.org/mongo-driver/v2 v2.10.1
 )
 
