@@ -116,6 +116,7 @@ func TestBegin(t *testing.T) {
 		attempt, failed, missed int
 	}
 	failed, running := ran(10*hour, runrecord.Failed), ran(10*hour, runrecord.Running)
+	otherSlot := ran(10*hour+20*time.Minute, runrecord.Failed)
 	for name, test := range map[string]struct {
 		start  Start
 		stored Stored
@@ -134,6 +135,10 @@ func TestBegin(t *testing.T) {
 		"delay awaited":            {Start{RetryDelay: hour, Awaited: &failed.Record}, failed, result{Run, 2, 1, 0}},
 		"delay after a crash":      {Start{RetryDelay: time.Minute}, running, result{Delayed, 1, 0, 0}},
 		"overtaken":                {Start{}, ran(11*hour, runrecord.Failed), result{Overtaken, 1, 0, 0}},
+		"other schedule, limit":    {Start{Attempts: 1}, otherSlot, result{Overtaken, 1, 0, 0}},
+		"other schedule, no limit": {Start{}, otherSlot, result{Run, 1, 1, 0}},
+		"other schedule, new call": {Start{Attempts: 1, Called: halfPastTen.Now}, otherSlot, result{Run, 1, 1, 0}},
+		"limit and a wrong clock":  {Start{Attempts: 1}, ran(20*hour, runrecord.Failed), result{Run, 1, 1, 0}},
 		"paused":                   {Start{}, ran(7*hour, runrecord.Succeeded, paused(9*hour, 20*hour)), result{Paused, 1, 0, 1}},
 		"paused when due":          {Start{}, ran(9*hour, runrecord.Succeeded, paused(10*hour, 10*hour+1)), result{Paused, 1, 0, 0}},
 		"gap":                      {Start{}, ran(5*hour, runrecord.Succeeded), result{Run, 1, 0, 4}},

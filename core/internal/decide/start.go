@@ -186,12 +186,12 @@ func (s *Start) overtaken(cal calendar.Calendar, last runrecord.Run) bool {
 	if s.Force {
 		return false
 	}
-	return cal.Overtakes(last.Slot, s.Plan) || s.lostCount(cal, last)
+	return cal.Overtakes(last.Slot, s.Plan) || s.attemptsUnknown(cal, last)
 }
 
-// lostCount reports whether the attempts are limited, and a later slot has been started while the call waited. That
-// slot may be of another schedule. The record counts only its attempts now, so those of the call's slot are unknown.
-func (s *Start) lostCount(cal calendar.Calendar, last runrecord.Run) bool {
+// attemptsUnknown reports whether the attempts are limited, and a later slot has been started while the call waited.
+// That slot may be of another schedule. The record counts only its attempts now, so those of the call's slot are unknown.
+func (s *Start) attemptsUnknown(cal calendar.Calendar, last runrecord.Run) bool {
 	limited := s.Attempts > 0 || s.NoRetry
 	return limited && last.Slot.After(s.Slot) && !cal.InFuture(last.Slot) && !last.Start.Before(s.Called)
 }
