@@ -1,7 +1,6 @@
 package locks
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -143,22 +142,18 @@ func (c *claim) detach(cause error) {
 
 // catchUp renews a claim that was granted with less than half of its lease left, as after an outage.
 // If the claim has ended instead, it releases the claim and returns a transient error, after which a wait goes on.
-// It also releases the claim if ctx ends before the renewal, because a slow server could not renew the hold in time.
+// If ctx ends before the renewal, the caller gets the hold with the rest of its lease.
 func (c *claim) catchUp(ctx context.Context) error {
 	if c.leaseAge() <= c.duration/2 {
 		return nil
 	}
 	_ = c.lease.renewIfOlder(ctx, c.duration/2) // Only the outcome for this claim counts.
 	_ = c.lease.move(ctx, anyClaim)
-	maxAge := c.duration
-	if ctx.Err() != nil {
-		maxAge /= 2
-	}
-	if c.ctx.Err() == nil && c.leaseAge() < maxAge {
+	if c.ctx.Err() == nil && c.leaseAge() < c.duration {
 		return nil
 	}
 	c.m.Engine.GiveBack(c.Release)
-	return cmp.Or(ctx.Err(), conn.Transient(errors.New("the lease could not be renewed in time for the grant")))
+	return conn.Transient(errors.New("the lease could not be renewed in time for the grant"))
 }
 
 func (c *claim) leaseAge() time.Duration {

@@ -111,8 +111,8 @@ func TestTheLeaseIsRenewedBesideASlowRenewalOfAHold(t *testing.T) {
 	}
 }
 
-// The hold would have less than half of its lease, which is too little for a slow renewal.
-func TestAnAttemptThatCannotWaitForARenewalGetsNoHold(t *testing.T) {
+// Less than half of the lease is left, but that is enough for a short hold.
+func TestAnAttemptThatCannotWaitForARenewalGetsItsHold(t *testing.T) {
 	const lease = 6 * time.Second
 	e := newServer(t)
 	other, _ := newProvider(t, e)
@@ -130,8 +130,9 @@ func TestAnAttemptThatCannotWaitForARenewalGetsNoHold(t *testing.T) {
 
 	brief, cancel := context.WithTimeout(t.Context(), lease/10)
 	defer cancel()
-	_, err := p.NewLock("a").Acquire(brief)
-	require.ErrorIs(t, err, context.DeadlineExceeded)
+	h, err := p.NewLock("a").Acquire(brief)
+	require.NoError(t, err)
+	require.NoError(t, h.Release(t.Context()))
 	acquire(t, other.NewLock("a"))
 }
 
