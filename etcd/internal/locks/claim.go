@@ -37,6 +37,10 @@ type claim struct {
 	missing       bool             // the last renewal did not list the key, and no read has found it since
 	exportedUntil time.Time        // zero unless the hold was exported
 
+	// missedRenewal is closed by the renewal that [claim.catchUp] could not wait for. It is nil if there was none, and
+	// once [Manager.RenewEach] has taken it. It is guarded by Manager.mu.
+	missedRenewal <-chan struct{}
+
 	// resent is set if a copy of the put may still arrive. That copy could create the key again
 	// after a Break, so the key's existence does not prove that the claim is valid.
 	resent bool
@@ -142,7 +146,7 @@ func (c *claim) detach(cause error) {
 
 // catchUp renews a claim that was granted with less than half of its lease left, as after an outage.
 // If the claim has ended instead, it releases the claim and returns a transient error, after which a wait goes on.
-// If ctx ends before the renewal, the caller gets the hold with the rest of its lease.
+// If ctx ends before the renewal, the caller gets the hold with the rest of its lease; see [Manager.RenewEach].
 func (c *claim) catchUp(ctx context.Context) error {
 	if c.leaseAge() <= c.duration/2 {
 		return nil
@@ -150,10 +154,42 @@ func (c *claim) catchUp(ctx context.Context) error {
 	_ = c.lease.renewIfOlder(ctx, c.duration/2) // Only the outcome for this claim counts.
 	_ = c.lease.move(ctx, anyClaim)
 	if c.ctx.Err() == nil && c.leaseAge() < c.duration {
+		c.noteMissedRenewal()
 		return nil
 	}
 	c.m.Engine.GiveBack(c.Release)
 	return conn.Transient(errors.New("the lease could not be renewed in time for the grant"))
+}
+
+// noteMissedRenewal sets missedRenewal if less than half of the lease is left.
+func (c *claim) noteMissedRenewal() {
+	c.m.mu.Lock()
+	defer c.m.mu.Unlock()
+	if age(c.grant.renewed) > c.duration/2 {
+		c.missedRenewal = c.grant.nextRenewal
+	}
+}
+
+// takeMissedRenewal returns missedRenewal, and clears it.
+func (c *claim) takeMissedRenewal() <-chan struct{} {
+	c.m.mu.Lock()
+	defer c.m.mu.Unlock()
+	missed := c.missedRenewal
+	c.missedRenewal = nil
+	return missed
+}
+
+// awaitRenewal returns from when the claim's lease counts, once renewal is closed. It reports false if ctx ends
+// first, if the claim has ended, or if the renewal has not listed its key.
+func (c *claim) awaitRenewal(ctx context.Context, renewal <-chan struct{}) (from time.Time, renewed bool) {
+	select {
+	case <-renewal:
+	case <-ctx.Done():
+		return time.Time{}, false
+	}
+	c.m.mu.Lock()
+	defer c.m.mu.Unlock()
+	return c.grant.renewed, c.ctx.Err() == nil && !c.missing
 }
 
 func (c *claim) leaseAge() time.Duration {

@@ -34,7 +34,9 @@ type grant struct {
 	keepAlive *conn.KeepAlive
 	retire    context.CancelFunc
 
-	renewed time.Time // before the last renewal that counted was sent; guarded by Manager.mu
+	// Guarded by Manager.mu.
+	renewed     time.Time     // before the last renewal that counted was sent
+	nextRenewal chan struct{} // closed and replaced when renewed grows
 }
 
 // replace obtains a new grant in place of old, unless another call has done so. term must come from an
@@ -56,7 +58,7 @@ func (l *lease) replace(ctx context.Context, old *grant, term uint64) error {
 		inUse, retire := context.WithCancel(l.ctx)
 		g := &grant{
 			id: reply.ID, term: term, key: m.cfg.Keys.leaseKey(int64(reply.ID)),
-			keepAlive: conn.NewKeepAlive(inUse, m.conn, reply.ID), retire: retire, renewed: sent,
+			keepAlive: conn.NewKeepAlive(inUse, m.conn, reply.ID), retire: retire, renewed: sent, nextRenewal: make(chan struct{}),
 		}
 		m.mu.Lock()
 		defer m.mu.Unlock()

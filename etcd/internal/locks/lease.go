@@ -341,6 +341,8 @@ func (l *lease) finishRenewal(g *grant, sent time.Time, stored []*claim, listed 
 	defer l.m.mu.Unlock()
 	if sent.After(g.renewed) {
 		g.renewed = sent
+		close(g.nextRenewal)
+		g.nextRenewal = make(chan struct{})
 	}
 	for _, c := range stored {
 		c.missing = !keys[c.key]

@@ -87,7 +87,25 @@ func (m *Manager) within(h *conn.History) (context.Context, context.CancelCauseF
 }
 
 // RenewEach implements driver.StreamingRenewer. The claims of one duration nearly always share one lease, and so one result.
+//
+// A hold that began with less than half of its lease may expire before a slow server replies to this call. So its
+// first call also accepts a renewal that is already under way, which [lease.maintain] has begun at two fifths of
+// the lease. The hold then counts from the time that it would have got if its acquire had waited for that renewal.
 func (m *Manager) RenewEach(ctx context.Context, claims []driver.Claim, report func(...driver.RenewResult)) {
+	var waiters sync.WaitGroup
+	defer waiters.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	for i, c := range claims {
+		c := c.(*claim)
+		if missed := c.takeMissedRenewal(); missed != nil {
+			waiters.Go(func() {
+				if from, renewed := c.awaitRenewal(ctx, missed); renewed {
+					report(driver.RenewResult{Index: i, From: from})
+				}
+			})
+		}
+	}
 	report(driver.RenewResults(m.Renew(ctx, claims))...)
 }
 

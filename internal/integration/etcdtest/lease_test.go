@@ -136,6 +136,49 @@ func TestAnAttemptThatCannotWaitForARenewalGetsItsHold(t *testing.T) {
 	acquire(t, other.NewLock("a"))
 }
 
+// The hold begins too late for a slow renewal of its own, so it depends on the renewal that is under way.
+func TestAHoldProfitsFromTheRenewalThatItsAttemptCouldNotWaitFor(t *testing.T) {
+	const lease = 10 * time.Second
+	c := newClient(t, newServer(t).Addrs()...)
+	renewed := make(chan struct{}, 1)
+	p := c.provider(t, etcd.Options{Lease: lease, Observer: core.ObserverFunc(func(_ context.Context, event core.Event) {
+		if event.Type == core.EventRenewed {
+			driver.Signal(renewed)
+		}
+	})})
+	acquired := make(chan struct{})
+	withhold := func(ctx context.Context, message any) error {
+		if _, isOfARenewal := message.(*pb.LeaseTimeToLiveResponse); !isOfARenewal {
+			return nil
+		}
+		// Only the lease's own renewal has the provider's long timeout, and only that renewal gets its reply.
+		replyAfter := acquired
+		if deadline, _ := ctx.Deadline(); time.Until(deadline) <= lease {
+			replyAfter = nil
+		}
+		select {
+		case <-replyAfter:
+		case <-ctx.Done():
+		}
+		return ctx.Err()
+	}
+	c.onMessage.Store(&withhold)
+	require.NoError(t, acquire(t, p.NewLock("obtains the lease")).Release(t.Context()))
+	time.Sleep(lease / 2)
+
+	brief, cancel := context.WithTimeout(t.Context(), lease/10)
+	defer cancel()
+	h, err := p.NewLock("a").Acquire(brief)
+	require.NoError(t, err)
+	close(acquired)
+	select {
+	case <-renewed:
+		require.NoError(t, h.Release(t.Context()))
+	case <-h.Done():
+		t.Fatalf("the hold has ended although its lease was renewed: %v", h.Err())
+	}
+}
+
 func TestAnExportedHoldOutlivesItsProvider(t *testing.T) {
 	e := newServer(t)
 	p, _ := newProvider(t, e)
