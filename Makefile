@@ -108,11 +108,11 @@ PROCESSORS := test-arm64 test-386 test-s390x
 LANE_1 := torture-clouds versions-redis versions-postgres oldest newest nightly-sql nightly-integration
 LANE_2 := torture-clusters nightly-upgrades nightly-upgrades-backends nightly-released
 # No real time matters to the third lane, so it gets the CPU that the others leave.
-COMPUTING := nightly-simulations schedules year-alerts year model cross apidiff
+COMPUTING := nightly-simulations schedules year-alerts year model cross apidiff packaging packaging-binaries
 # The other parts then run alone. nightly-failovers is among them because its logins time out on a busy machine.
 # A finding of fuzz is a new file, which ends the run. So that part is last.
 ALONE := torture-small torture-tables nightly-failovers nightly-libraries nightly-clouds nightly-clusters nightly-alerts nightly-tool \
-	nightly-servers nightly-hosts mutants defects defects-torture test-otherunix test-windows $(PROCESSORS) packaging packaging-binaries fuzz
+	nightly-servers nightly-hosts mutants defects defects-torture test-otherunix test-windows $(PROCESSORS) fuzz
 ALL_LONG := $(LANE_1) $(LANE_2) $(COMPUTING) $(ALONE)
 LONG ?= $(ALL_LONG)
 
