@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/kubernetes
 go 1.27.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270109150517-65cba0e3954b
+	github.com/distlock/distlock-go/core v0.0.0-20270109154832-aa7d078298ed
 	golang.org/x/term v0.43.0
 	k8s.io/client-go v0.34.1
 	sigs.k8s.io/yaml v1.6.0

@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.27.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20270109150517-65cba0e3954b
+require github.com/distlock/distlock-go/core v0.0.0-20270109154832-aa7d078298ed
