@@ -180,7 +180,7 @@ func (c *claim) takeMissedRenewal() <-chan struct{} {
 }
 
 // awaitRenewal returns from when the claim's lease counts, once renewal is closed. It reports false if ctx ends
-// first, if the claim has ended, or if the renewal has not listed its key.
+// first, if the claim has ended, or if a renewal has found its key missing.
 func (c *claim) awaitRenewal(ctx context.Context, renewal <-chan struct{}) (from time.Time, renewed bool) {
 	select {
 	case <-renewal:
