@@ -21,7 +21,7 @@ type StreamingRenewer interface {
 	// those limits, claims whose first attempt is due with half of their lease left get up to 50 further calls in a lease.
 	//
 	// report may be called concurrently, until RenewEach returns, and without a mutex that a release needs. After
-	// an error that does not match core.ErrLost, a claim may get another result.
+	// an error that does not match core.ErrLost, a claim may get another result. Results after its success are ignored.
 	RenewEach(ctx context.Context, claims []Claim, report func(...RenewResult))
 }
 
