@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/etcd
 go 1.27.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270109182753-20f49fae1127
+	github.com/distlock/distlock-go/core v0.0.0-20270109182928-e533966eb4d3
 	go.etcd.io/etcd/api/v3 v3.6.5
 	go.etcd.io/etcd/client/v3 v3.6.5
 	go.uber.org/zap v1.27.0

@@ -4,6 +4,6 @@ go 1.27.0
 
 require (
 	cloud.google.com/go/compute/metadata v0.3.0
-	github.com/distlock/distlock-go/core v0.0.0-20270109182753-20f49fae1127
+	github.com/distlock/distlock-go/core v0.0.0-20270109182928-e533966eb4d3
 	golang.org/x/oauth2 v0.27.0
 )

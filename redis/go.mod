@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/redis
 go 1.27.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270109182753-20f49fae1127
+	github.com/distlock/distlock-go/core v0.0.0-20270109182928-e533966eb4d3
 	github.com/redis/go-redis/v9 v9.23.0
 )
 
