@@ -24,6 +24,11 @@ const tableLease = 600 * time.Millisecond
 // and each of them takes 5 round trips if a MySQL session has to be adapted.
 const tableRecoveryLease = 2 * time.Second
 
+// tableRecoveryRest limits the recovery phase to about 60 operations a second. Without a rest the actors use up
+// two cores. Requests then take longer than docs/scale.md allows for tableRecoveryLease, and a contended
+// release can outlast its lease, although the controller hardly lags.
+const tableRecoveryRest = 2 * time.Second
+
 // A database has the table in which locks are kept.
 type database struct {
 	*testenv.Server
@@ -226,6 +231,7 @@ func (b *backend) records(db *sql.DB, dialect sqldb.Dialect) error {
 func (b *backend) table(d database, c *clockshift.Clock) error {
 	db := d.db
 	network := b.network(d.Addr())
+	b.recoveryRest = tableRecoveryRest
 
 	// A process generates tokens from the last server time that it read, for up to a lease. They
 	// are ahead by as much as the request took, and the process may be partitioned or paused

@@ -267,9 +267,13 @@ func (w *worker) withSettings(err error) error {
 func (w *worker) release(s *section) {
 	ticket := w.begin(s, history.Op{Action: history.Release})
 	unaware := s.h.Err() == nil
+	began := time.Now()
 	err := s.h.Release(context.Background())
 	w.record.End(ticket, history.OutcomeOf(err), 0)
 	if errors.Is(err, core.ErrLost) {
+		if unaware { // The duration tells a release that has outlasted its lease from a hold that has ended early.
+			err = fmt.Errorf("after %v, on a valid handle: %w", time.Since(began).Round(time.Millisecond), err)
+		}
 		w.countLoss(s, err, unaware)
 	}
 	if err != nil {
