@@ -111,6 +111,19 @@ func TestTheLeaseIsRenewedBesideASlowRenewalOfAHold(t *testing.T) {
 	}
 }
 
+// acquireLate acquires the lock "a" when half of the provider's lease has passed, and with a short deadline.
+func acquireLate(t *testing.T, p core.Provider, lease time.Duration) core.Handle {
+	t.Helper()
+	require.NoError(t, acquire(t, p.NewLock("obtains the lease")).Release(t.Context()))
+	time.Sleep(lease / 2)
+
+	brief, cancel := context.WithTimeout(t.Context(), lease/10)
+	defer cancel()
+	h, err := p.NewLock("a").Acquire(brief)
+	require.NoError(t, err)
+	return h
+}
+
 // Less than half of the lease is left, but that is enough for a short hold.
 func TestAnAttemptThatCannotWaitForARenewalGetsItsHold(t *testing.T) {
 	const lease = 6 * time.Second
@@ -125,13 +138,7 @@ func TestAnAttemptThatCannotWaitForARenewalGetsItsHold(t *testing.T) {
 		return ctx.Err()
 	}
 	c.onMessage.Store(&withholdRenewals)
-	require.NoError(t, acquire(t, p.NewLock("obtains the lease")).Release(t.Context()))
-	time.Sleep(lease / 2)
-
-	brief, cancel := context.WithTimeout(t.Context(), lease/10)
-	defer cancel()
-	h, err := p.NewLock("a").Acquire(brief)
-	require.NoError(t, err)
+	h := acquireLate(t, p, lease)
 	require.NoError(t, h.Release(t.Context()))
 	acquire(t, other.NewLock("a"))
 }
@@ -163,13 +170,7 @@ func TestAHoldProfitsFromTheRenewalThatItsAttemptCouldNotWaitFor(t *testing.T) {
 		return ctx.Err()
 	}
 	c.onMessage.Store(&withhold)
-	require.NoError(t, acquire(t, p.NewLock("obtains the lease")).Release(t.Context()))
-	time.Sleep(lease / 2)
-
-	brief, cancel := context.WithTimeout(t.Context(), lease/10)
-	defer cancel()
-	h, err := p.NewLock("a").Acquire(brief)
-	require.NoError(t, err)
+	h := acquireLate(t, p, lease)
 	close(acquired)
 	select {
 	case <-renewed:
