@@ -74,7 +74,7 @@ endif
 test-suites: testenv ## The conformance suite on the other backends
 	@$(GOTEST) -run '^$(SUITES)' $(TESTFLAGS) ./mongodb $(call having,$(SUITES),TestConformanceKubernetes) $(INTEG)/kubernetestest
 
-# The race detector makes these three to six times slower. nightly-simulations runs them with it.
+# The race detector makes these three to six times slower. simulations-race runs them with it.
 test-simulated: ## Large simulations in virtual time
 	@go test -count=1 -vet=off -timeout 40m -run ^TestSimulated $(PARTFLAGS) $(TESTFLAGS) $(call having,TestSimulated)
 
@@ -106,12 +106,12 @@ PROCESSORS := test-arm64 test-386 test-s390x
 # Three lanes run side by side. The parts of two lanes mostly wait. The first has all their conformance suites,
 # which need too much CPU to run beside each other. Both begin with a fault test, which should meet no compiler.
 LANE_1 := torture-clouds versions-redis versions-postgres oldest newest nightly-sql nightly-integration
-LANE_2 := torture-clusters nightly-upgrades nightly-upgrades-backends nightly-released
+LANE_2 := torture-clusters nightly-upgrades nightly-upgrades-backends nightly-released nightly-alerts
 # No real time matters to the third lane, so it gets the CPU that the others leave.
-COMPUTING := nightly-simulations schedules year-alerts year model cross apidiff packaging packaging-binaries
+COMPUTING := nightly-simulations simulations-race schedules year-alerts year model cross apidiff packaging packaging-binaries
 # The other parts then run alone. nightly-failovers is among them because its logins time out on a busy machine.
 # A finding of fuzz is a new file, which ends the run. So that part is last.
-ALONE := torture-small torture-tables nightly-failovers nightly-libraries nightly-clouds nightly-clusters nightly-alerts nightly-tool \
+ALONE := torture-small torture-tables nightly-failovers nightly-libraries nightly-clouds nightly-clusters nightly-alert-days nightly-tool \
 	nightly-servers nightly-hosts mutants defects defects-torture test-otherunix test-windows $(PROCESSORS) fuzz
 ALL_LONG := $(LANE_1) $(LANE_2) $(COMPUTING) $(ALONE)
 LONG ?= $(ALL_LONG)
@@ -150,6 +150,8 @@ EVERYWHERE  := TestNightlyRollingUpgradeOnEveryBackend
 # Tests in virtual time use all the CPU that they get, so no server runs beside them.
 nightly-simulations:
 	@$(MAKE) test-nightly PKG='$(filter $(SIMULATIONS),$(WITH_NIGHTLY))' NEED=none
+
+simulations-race:
 	@$(MAKE) test-simulated PARTFLAGS=-race
 	@$(MAKE) schedules PARTFLAGS=-race SCHEDULES=80
 
@@ -167,9 +169,11 @@ nightly-sql:
 nightly-clusters:
 	@$(MAKE) test-nightly PKG='$(filter $(CLUSTERS),$(WITH_NIGHTLY))' NEED=auto
 
-# The simulated days judge the alert rules, and take minutes even without the race detector.
 nightly-alerts:
 	@$(MAKE) test-nightly PKG=$(INTEG)/alerttest PARTFLAGS='-skip $(ALERT_DAYS)'
+
+# The simulated days judge the alert rules, and take minutes even without the race detector.
+nightly-alert-days:
 	@$(MAKE) test-nightly PKG=$(INTEG)/alerttest PARTFLAGS='-race=false -run $(ALERT_DAYS)' NEED=none
 
 # This part has every package that no other part names.
