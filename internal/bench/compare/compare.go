@@ -158,6 +158,7 @@ func (m Method) Measure(ctx context.Context, d *backends.Deployment, w Work, lib
 	if w.measure == nil {
 		return m.longHandOver(ctx, at, w, libraries)
 	}
+	isHeadline := w.Headline && len(libraries) > 1 // The README has no row for a backend without another library.
 	if w.RoundTrip > 0 {
 		if at, err = d.Distant(w.RoundTrip); err != nil {
 			return row, err
@@ -188,7 +189,7 @@ func (m Method) Measure(ctx context.Context, d *backends.Deployment, w Work, lib
 	}
 
 	rounds := make([][]Figure, len(libraries))
-	isUnsteady := func() bool { return w.Headline && slices.ContainsFunc(rounds, hasUnsteadyMedian) }
+	isUnsteady := func() bool { return isHeadline && slices.ContainsFunc(rounds, hasUnsteadyMedian) }
 	needsMore := func(round int) bool { return round <= m.MaxRounds && isUnsteady() }
 	for round := 0; round <= m.Rounds || needsMore(round); round++ {
 		m := m

@@ -73,6 +73,7 @@ func TestAHeadlineIsRepeatedUntilItIsSteady(t *testing.T) {
 	)
 	for name, c := range map[string]struct {
 		isSlow       func(round int) bool
+		noPeer       bool
 		wantRounds   int
 		wantUnsteady bool
 	}{
@@ -80,18 +81,25 @@ func TestAHeadlineIsRepeatedUntilItIsSteady(t *testing.T) {
 		// Of 21 sorted times, the middle one and the √21 ≈ 5 after it are the last before the 5 slow ones.
 		"load at first":     {isSlow: func(round int) bool { return round <= 5 }, wantRounds: 21},
 		"load that goes on": {isSlow: func(round int) bool { return round%2 == 0 }, wantRounds: maxRounds, wantUnsteady: true},
+		"no other library":  {isSlow: func(round int) bool { return round%2 == 0 }, noPeer: true, wantRounds: usualRounds},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				rounds := -1 // Round 0 only warms up.
+				libraries := []Library{fake(Ours, 0)}
+				if !c.noPeer {
+					libraries = append(libraries, fake("peer", 0))
+				}
+				calls := 0
+				rounds := 0 // Round 0 only warms up.
 				w := Work{Name: "headline", Headline: true, measure: func(*round, context.Context) time.Duration {
-					rounds++
+					rounds = calls / len(libraries)
+					calls++
 					if c.isSlow(rounds) {
 						return 2 * time.Millisecond
 					}
 					return time.Millisecond
 				}}
-				row, err := Method{Rounds: usualRounds, MaxRounds: maxRounds}.Measure(t.Context(), new(backends.Deployment), w, []Library{fake(Ours, 0)})
+				row, err := Method{Rounds: usualRounds, MaxRounds: maxRounds}.Measure(t.Context(), new(backends.Deployment), w, libraries)
 				require.NoError(t, err)
 				assert.Equal(t, c.wantRounds, rounds)
 				assert.Equal(t, c.wantUnsteady, row.Unsteady)

@@ -19,7 +19,7 @@ type Work struct {
 	Title     string
 	RoundTrip time.Duration // added to each request
 	Hold      time.Duration // how long each hold lasts
-	Headline  bool          // the work is repeated until its medians are steady
+	Headline  bool          // the README shows the work, so a comparison is repeated until its medians are steady
 
 	clients    int
 	goroutines int                                         // of each client
@@ -52,9 +52,9 @@ func Works() []Work {
 		// This work needs a fresh server, as a user has. The others put PostgreSQL's token sequence far ahead of the clock.
 		{Name: "first", Title: "open and first lock, server 50 ms away", RoundTrip: 50 * time.Millisecond, retry: slowRetry, measure: (*round).firstLock},
 		{Name: "network-providers", Title: "network: 8 providers, one name", Headline: true, RoundTrip: network, Hold: network, clients: 8, goroutines: 1, retry: fastRetry, measure: pair},
-		{Name: "network-hot", Title: "network: 8 goroutines, one name", Headline: true, RoundTrip: network, Hold: network, clients: 1, goroutines: 8, retry: fastRetry, measure: pair},
+		{Name: "network-hot", Title: "network: 8 goroutines, one name", RoundTrip: network, Hold: network, clients: 1, goroutines: 8, retry: fastRetry, measure: pair},
 		{Name: "network-lone", Title: "network: one goroutine", RoundTrip: network, Hold: network, clients: 1, goroutines: 1, retry: fastRetry, measure: pair},
-		{Name: "network-new", Title: "network: a new name each time", Headline: true, RoundTrip: network, Hold: network, clients: 1, goroutines: 1, newNames: true, retry: fastRetry, measure: pair},
+		{Name: "network-new", Title: "network: a new name each time", RoundTrip: network, Hold: network, clients: 1, goroutines: 1, newNames: true, retry: fastRetry, measure: pair},
 		{Name: "network-turns", Title: "network: 3 providers in turn", RoundTrip: network, Hold: network, clients: 3, inTurn: true, retry: fastRetry, measure: pair},
 		{Name: "network-names", Title: "network: 64 goroutines, a name each", RoundTrip: network, Hold: network, clients: 1, goroutines: 64, ownNames: true, warmUp: warmUp, retry: fastRetry, measure: pair},
 		{Name: "fleet", Title: "16 providers, a name each", clients: 16, goroutines: 1, ownNames: true, retry: slowRetry, measure: pair},
