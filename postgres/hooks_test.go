@@ -179,6 +179,86 @@ func TestAfterConnectThatFails(t *testing.T) {
 	}
 }
 
+// What AfterConnect has set up for a connection, BeforeClose frees. So BeforeClose is called exactly if
+// AfterConnect has succeeded, even if the provider never uses the connection.
+func TestBeforeCloseFollowsAfterConnectOfAnUnusedConnection(t *testing.T) {
+	t.Parallel()
+	cases := map[string]struct {
+		afterConnect func(context.Context, *pgx.Conn) error
+		closesEarly  bool // the provider is closed while the hook runs
+		wantCloses   int64
+	}{
+		"the provider closes": {
+			afterConnect: func(ctx context.Context, _ *pgx.Conn) error {
+				<-ctx.Done()
+				return nil
+			},
+			closesEarly: true,
+			wantCloses:  1,
+		},
+		"the hook leaves a transaction open": {
+			afterConnect: func(ctx context.Context, c *pgx.Conn) error {
+				_, err := c.Exec(ctx, "begin")
+				return err
+			},
+			wantCloses: 1,
+		},
+		"the hook fails": {
+			afterConnect: func(context.Context, *pgx.Conn) error { return errors.New("refused") },
+			wantCloses:   0,
+		},
+	}
+	for name, tc := range cases {
+		t.Run(name, func(t *testing.T) {
+			config, err := pgxpool.ParseConfig(serverURL(t))
+			if err != nil {
+				t.Fatal(err)
+			}
+			var closes atomic.Int64
+			inHook := make(chan struct{})
+			enterHook := sync.OnceFunc(func() { close(inHook) })
+			config.AfterConnect = func(ctx context.Context, c *pgx.Conn) error {
+				enterHook()
+				return tc.afterConnect(ctx, c)
+			}
+			config.BeforeClose = func(*pgx.Conn) { closes.Add(1) }
+			pool, err := pgxpool.NewWithConfig(t.Context(), config)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer pool.Close()
+			p, err := postgres.NewFromPool(pool, withLongTimeouts(nil))
+			if err != nil {
+				t.Fatal(err)
+			}
+			attempt := make(chan error, 1)
+			go func() {
+				_, err := p.NewLock(t.Name()).TryAcquire(t.Context())
+				attempt <- err
+			}()
+			if tc.closesEarly {
+				select {
+				case <-inHook:
+				case err := <-attempt:
+					t.Fatalf("the attempt ended before the hook ran: %v", err)
+				}
+				if err := p.Close(); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if err := <-attempt; err == nil {
+				t.Error("the attempt succeeded")
+			}
+			if err := p.Close(); err != nil {
+				t.Fatal(err)
+			}
+			if got := closes.Load(); got != tc.wantCloses {
+				t.Errorf("BeforeClose was called %d times; want %d", got, tc.wantCloses)
+			}
+		})
+	}
+}
+
 // A session belongs to the role that logged in, and Break acts as the role that AfterConnect has
 // set. The refusal names both, and is no error of the server.
 func TestBreakAfterSetRoleNamesBothRoles(t *testing.T) {

@@ -59,9 +59,9 @@ func New(config *pgx.ConnConfig, opts *Options) (*Provider, error) {
 //
 // BeforeConnect, AfterConnect and BeforeClose are called for each connection of the provider,
 // so a fresh password or a SET ROLE applies to it. SET ROLE is undone if only the login role may
-// use the token sequence or the table of values. In BeforeClose the connection may be closed
-// already. The limits of the pool, and its hooks for acquiring and releasing a connection, are
-// not used.
+// use the token sequence or the table of values. BeforeClose is called unless AfterConnect has
+// failed, and its connection may be closed already. The limits of the pool, and its hooks for
+// acquiring and releasing a connection, are not used.
 //
 // For a pool from pgxpool.New2, the connection string is parsed here, which reads the files that it names. An option
 // applies if [pgx.ConnConfig] has a field of its name and type, such as DialFunc and Tracer. Any other option, such as

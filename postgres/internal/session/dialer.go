@@ -267,6 +267,10 @@ func address(host *pgconn.Config) string {
 
 // dial opens a connection to one host, runs the user's hook, and sets the connection up. It refuses a standby,
 // and any other server that does not suit the options.
+//
+// The hook runs before any statement of this library. So a role that the hook sets applies to all of them, and the
+// library's settings override any of the hook's that would break a lock. As in pgxpool, BeforeClose is called
+// unless the hook has failed.
 func (d *Dialer) dial(ctx context.Context, config pgx.ConnConfig, host *pgconn.Config) (*Conn, error) {
 	config.Config = *host
 	dialed := time.Now()
@@ -274,41 +278,42 @@ func (d *Dialer) dial(ctx context.Context, config pgx.ConnConfig, host *pgconn.C
 	if err != nil {
 		return nil, d.connectError(ctx, host, err)
 	}
-	if err := d.afterConnect(ctx, conn); err != nil {
-		_ = conn.Close(ctx)
-		return nil, err
-	}
-	if err := d.HashSample.check(ctx, conn.PgConn()); err != nil {
-		_ = conn.Close(ctx)
-		return nil, err
+	if d.AfterConnect != nil {
+		if err := d.AfterConnect(ctx, conn); err != nil {
+			_ = conn.Close(ctx)
+			return nil, Unavailable(fmt.Errorf("AfterConnect: %w", err))
+		}
 	}
 	c := NewConn(conn.PgConn(), Facts{}, &d.Config)
 	c.address = address(host)
 	c.pgx = conn
 	c.tracer = config.Tracer
-	start := time.Now()
 	proxied := d.AllowPooler || hasSessionProxy(host.Host)
-	if err := c.setUp(ctx, proxied); err != nil {
-		c.Close()
-		return nil, err
-	}
-	c.roundTrip = time.Since(start)
-	if err := d.identify(ctx, c, dialed); err != nil {
+	if err := d.prepare(ctx, c, proxied, dialed); err != nil {
 		c.Close()
 		return nil, err
 	}
 	return c, nil
 }
 
-// afterConnect runs the user's AfterConnect hook, if there is one. The hook runs before any statement of this
-// library. So a role that it sets applies to all of them, and the library's settings override any of the hook's
-// that would break a lock.
-func (d *Dialer) afterConnect(ctx context.Context, conn *pgx.Conn) error {
-	if d.AfterConnect != nil {
-		if err := d.AfterConnect(ctx, conn); err != nil {
-			return Unavailable(fmt.Errorf("AfterConnect: %w", err))
-		}
+// prepare checks and sets up a connection whose dial began at dialed. For proxied, see Conn.setUp.
+func (d *Dialer) prepare(ctx context.Context, c *Conn, proxied bool, dialed time.Time) error {
+	if err := d.checkAfterHook(ctx, c.pgx); err != nil {
+		return err
 	}
+	if err := d.HashSample.check(ctx, c.pg); err != nil {
+		return err
+	}
+	start := time.Now()
+	if err := c.setUp(ctx, proxied); err != nil {
+		return err
+	}
+	c.roundTrip = time.Since(start)
+	return d.identify(ctx, c, dialed)
+}
+
+// checkAfterHook refuses or undoes what the user's AfterConnect has left that would break fencing tokens.
+func (d *Dialer) checkAfterHook(ctx context.Context, conn *pgx.Conn) error {
 	const idle = 'I'
 	if conn.PgConn().TxStatus() != idle {
 		return errclass.Invalid("AfterConnect has left a transaction open, so no fencing token would be committed: commit it in the hook")
