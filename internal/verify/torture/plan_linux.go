@@ -2,12 +2,15 @@ package torture
 
 import "time"
 
+// extraRounds is [Config].ExtraRounds for each run of the long fault test.
+const extraRounds = 6
+
 // LongRuns returns the runs of a backend in the long fault test. The first one lasts until so many
 // processes were killed, and others were paused in proportion.
 func LongRuns(backend string, kills int) []Config {
 	base := DefaultConfig(backend)
 	base.For = 30 * time.Minute
-	base.ExtraRounds = 6
+	base.ExtraRounds = extraRounds
 	base.Round /= 3 // Each round adds a recovery phase, and one stall of the machine spoils less.
 
 	mixed := base

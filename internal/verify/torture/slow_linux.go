@@ -42,7 +42,7 @@ func SlowRun(backend string) (Config, bool) {
 	_, ok := slownessOf(backend)
 	return Config{
 		Slow: true, Processes: slowProcesses, Actors: 16, Objects: objects(10), Rest: 300 * time.Millisecond,
-		For: 3 * time.Second, Recovery: 50 * time.Second, Patience: 3 * time.Minute,
+		For: 3 * time.Second, Recovery: 50 * time.Second, Patience: 3 * time.Minute, ExtraRounds: extraRounds,
 	}, ok
 }
 

@@ -91,6 +91,24 @@ func TestARunMustBeJudged(t *testing.T) {
 	}
 }
 
+// A slow run has one round. If the machine stalls in that round, a further one is judged.
+func TestASlowRunOutlastsAStall(t *testing.T) {
+	cfg, ok := SlowRun("etcd")
+	require.True(t, ok)
+	cfg = cfg.withDefaults()
+	var all Report
+	for _, recoveryLag := range []time.Duration{time.Minute, 0} {
+		round, ok := nextRound(&cfg, all)
+		require.True(t, ok, "the run ended after %d rounds", all.Rounds)
+		r := Report{Rounds: 1, Duration: round.For, RecoveryHolds: 100, RecoveryLag: recoveryLag}
+		(&controller{Config: round, backend: new(backend)}).checkTiming(&r)
+		all = all.plus(r)
+	}
+	_, more := nextRound(&cfg, all)
+	require.False(t, more)
+	require.Empty(t, all.Verdict())
+}
+
 func TestARunWithoutRecoveryNeedsNoneJudged(t *testing.T) {
 	r := Report{Rounds: 1, Duration: time.Second}
 	(&controller{backend: new(backend)}).checkTiming(&r)
