@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.27.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20270109182928-e533966eb4d3
+require github.com/distlock/distlock-go/core v0.0.0-20270110083856-db434e1e8a35
