@@ -142,6 +142,7 @@ type SemaphoreProvider interface {
 // which is usually 5 s (see the package documentation), and returns no
 // error for those that fail: such a hold ends with its lease or its session. Close waits for the
 // provider's background work, and closes what the provider itself opened. Closing again does nothing.
+// A call that inspects, checks or breaks a lock may still be running when Close returns: to stop such a call, cancel its context.
 //
 // The garbage collector closes a provider of distlock that holds nothing, once the program refers neither to
 // it nor to its locks. That may take minutes, during which its connections stay open, so prefer one

@@ -59,9 +59,10 @@ func New(config *pgx.ConnConfig, opts *Options) (*Provider, error) {
 //
 // BeforeConnect, AfterConnect and BeforeClose are called for each connection of the provider,
 // so a fresh password or a SET ROLE applies to it. SET ROLE is undone if only the login role may
-// use the token sequence or the table of values. BeforeClose is called unless AfterConnect has
-// failed, and its connection may be closed already. The limits of the pool, and its hooks for
-// acquiring and releasing a connection, are not used.
+// use the token sequence or the table of values. With several hosts, the provider may connect to
+// each of them after one call of BeforeConnect. BeforeClose is called unless AfterConnect has
+// failed. It must send no statement, because the socket may be closed already, even if IsClosed
+// returns false. The limits of the pool, and its hooks for acquiring and releasing a connection, are not used.
 //
 // For a pool from pgxpool.New2, the connection string is parsed here, which reads the files that it names. An option
 // applies if [pgx.ConnConfig] has a field of its name and type, such as DialFunc and Tracer. Any other option, such as
@@ -74,9 +75,13 @@ func New(config *pgx.ConnConfig, opts *Options) (*Provider, error) {
 // pg_signal_backend, and Inspect needs pg_read_all_stats to show the age of a hold.
 //
 // The provider overrides the settings that locks depend on, even if RuntimeParams or AfterConnect
-// has set them: timeouts, keepalive, application_name, synchronous_commit, client_min_messages, the
-// defaults of transactions, row_security, extra_float_digits, plan_cache_mode and jit. For the Tracer, a statement that serves
-// several callers has the first caller's context, and a waiting statement has no caller's context.
+// has set them: timeouts, keepalive, application_name, synchronous_commit, client_min_messages,
+// default_transaction_isolation, default_transaction_read_only, row_security, extra_float_digits,
+// plan_cache_mode and jit. Before that, a new connection may run a check of the role after AfterConnect,
+// and a check of hashtext. A statement_timeout of a few milliseconds can cancel these checks, which fails the call.
+//
+// For the Tracer, a statement that serves several callers has the first caller's context, and a
+// waiting statement has no caller's context.
 func NewFromPool(pool *pgxpool.Pool, opts *Options) (*Provider, error) {
 	if pool == nil {
 		return nil, openError(errclass.Invalid("there is no pool"))
@@ -227,8 +232,8 @@ func (p *Provider) NewSemaphore(name string, limit int) core.Semaphore {
 	}})
 }
 
-// Close implements core.Provider. Holds are lost, waits end, and then all
-// connections are closed.
+// Close implements core.Provider. Holds are lost, waits end, and then their connections are closed.
+// A running Inspect, Check or Break has a connection of its own, which is closed when that call returns.
 func (p *Provider) Close() error {
 	err := p.engine.Close()
 	p.pool.Stop() // Nobody waits for a connection any more.
