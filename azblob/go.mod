@@ -5,7 +5,7 @@ go 1.27.0
 require (
 	github.com/Azure/azure-sdk-for-go/sdk/azcore v1.23.3
 	github.com/Azure/azure-sdk-for-go/sdk/azidentity v1.15.0
-	github.com/distlock/distlock-go/core v0.0.0-20270110083856-db434e1e8a35
+	github.com/distlock/distlock-go/core v0.0.0-20270110124314-0e7ec2452b20
 )
 
 require (

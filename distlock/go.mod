@@ -3,11 +3,11 @@ module github.com/distlock/distlock-go/distlock
 go 1.27.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/file v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/postgres v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/redis v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/sqldb v0.0.0-20270110083856-db434e1e8a35
+	github.com/distlock/distlock-go/core v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/file v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/postgres v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/redis v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/sqldb v0.0.0-20270110124314-0e7ec2452b20
 	github.com/jackc/pgx/v5 v5.7.4
 )
 

@@ -3,13 +3,13 @@ module github.com/distlock/distlock-go/examples
 go 1.27.0
 
 require (
-	github.com/distlock/distlock-go/adapters/otel v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/core v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/distlock v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/file v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/postgres v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/redis v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/sqldb v0.0.0-20270110083856-db434e1e8a35
+	github.com/distlock/distlock-go/adapters/otel v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/core v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/distlock v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/file v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/postgres v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/redis v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/sqldb v0.0.0-20270110124314-0e7ec2452b20
 	github.com/jackc/pgx/v5 v5.14.1
 	github.com/redis/go-redis/v9 v9.24.1
 	go.opentelemetry.io/otel/sdk v1.48.0

@@ -13,25 +13,25 @@ require (
 	github.com/aws/aws-sdk-go-v2/service/ssooidc v1.46.9
 	github.com/aws/aws-sdk-go-v2/service/sts v1.57.9
 	github.com/bsm/redislock v0.10.0
-	github.com/distlock/distlock-go/adapters/cron v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/adapters/gocron v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/adapters/goose v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/adapters/migrate v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/adapters/otel v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/azblob v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/core v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/distlock v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/distlock/all v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/dynamodb v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/etcd v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/file v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/gcs v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/kubernetes v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/mongodb v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/postgres v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/redis v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/s3 v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/sqldb v0.0.0-20270110083856-db434e1e8a35
+	github.com/distlock/distlock-go/adapters/cron v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/adapters/gocron v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/adapters/goose v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/adapters/migrate v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/adapters/otel v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/azblob v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/core v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/distlock v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/distlock/all v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/dynamodb v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/etcd v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/file v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/gcs v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/kubernetes v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/mongodb v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/postgres v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/redis v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/s3 v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/sqldb v0.0.0-20270110124314-0e7ec2452b20
 	github.com/go-co-op/gocron/v2 v2.23.2
 	github.com/go-redsync/redsync/v4 v4.18.1
 	github.com/go-sql-driver/mysql v1.11.0

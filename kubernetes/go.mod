@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/kubernetes
 go 1.27.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270110083856-db434e1e8a35
+	github.com/distlock/distlock-go/core v0.0.0-20270110124314-0e7ec2452b20
 	golang.org/x/term v0.43.0
 	k8s.io/client-go v0.34.1
 	sigs.k8s.io/yaml v1.6.0

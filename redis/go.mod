@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/redis
 go 1.27.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270110083856-db434e1e8a35
+	github.com/distlock/distlock-go/core v0.0.0-20270110124314-0e7ec2452b20
 	github.com/redis/go-redis/v9 v9.23.0
 )
 

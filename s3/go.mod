@@ -8,7 +8,7 @@ require (
 	github.com/aws/aws-sdk-go-v2/credentials v1.22.3
 	github.com/aws/aws-sdk-go-v2/service/s3 v1.119.3
 	github.com/aws/smithy-go v1.32.0
-	github.com/distlock/distlock-go/core v0.0.0-20270110083856-db434e1e8a35
+	github.com/distlock/distlock-go/core v0.0.0-20270110124314-0e7ec2452b20
 )
 
 require (

@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.27.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20270110083856-db434e1e8a35
+require github.com/distlock/distlock-go/core v0.0.0-20270110124314-0e7ec2452b20

@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/adapters/otel
 go 1.27.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270110083856-db434e1e8a35
+	github.com/distlock/distlock-go/core v0.0.0-20270110124314-0e7ec2452b20
 	go.opentelemetry.io/otel v1.38.0
 	go.opentelemetry.io/otel/metric v1.38.0
 	go.opentelemetry.io/otel/sdk v1.38.0

@@ -3,15 +3,15 @@ module github.com/distlock/distlock-go/distlock/all
 go 1.27.0
 
 require (
-	github.com/distlock/distlock-go/azblob v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/core v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/distlock v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/dynamodb v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/etcd v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/gcs v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/kubernetes v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/mongodb v0.0.0-20270110083856-db434e1e8a35
-	github.com/distlock/distlock-go/s3 v0.0.0-20270110083856-db434e1e8a35
+	github.com/distlock/distlock-go/azblob v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/core v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/distlock v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/dynamodb v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/etcd v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/gcs v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/kubernetes v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/mongodb v0.0.0-20270110124314-0e7ec2452b20
+	github.com/distlock/distlock-go/s3 v0.0.0-20270110124314-0e7ec2452b20
 )
 
 require (
@@ -44,10 +44,10 @@ require (
 	github.com/coreos/go-semver v0.3.1 // indirect
 	github.com/coreos/go-systemd/v22 v22.5.0 // indirect
 	github.com/davecgh/go-spew v1.1.1 // indirect
-	github.com/distlock/distlock-go/file v0.0.0-20270110083856-db434e1e8a35 // indirect
-	github.com/distlock/distlock-go/postgres v0.0.0-20270110083856-db434e1e8a35 // indirect
-	github.com/distlock/distlock-go/redis v0.0.0-20270110083856-db434e1e8a35 // indirect
-	github.com/distlock/distlock-go/sqldb v0.0.0-20270110083856-db434e1e8a35 // indirect
+	github.com/distlock/distlock-go/file v0.0.0-20270110124314-0e7ec2452b20 // indirect
+	github.com/distlock/distlock-go/postgres v0.0.0-20270110124314-0e7ec2452b20 // indirect
+	github.com/distlock/distlock-go/redis v0.0.0-20270110124314-0e7ec2452b20 // indirect
+	github.com/distlock/distlock-go/sqldb v0.0.0-20270110124314-0e7ec2452b20 // indirect
 	github.com/fxamacker/cbor/v2 v2.9.0 // indirect
 	github.com/go-logr/logr v1.4.2 // indirect
 	github.com/gogo/protobuf v1.3.2 // indirect
